@@ -58,7 +58,10 @@ pub struct BucketContents {
     pub keys: u64,
     /// The size of their values.
     pub bytes: u64,
-    /// Whether both numbers are computed from a sample.
+    /// The size of the values that have expired, and still take space.
+    #[serde(default)]
+    pub expired_bytes: u64,
+    /// Whether the numbers are computed from a sample.
     pub estimated: bool,
 }
 

@@ -25,6 +25,8 @@ pub enum Code {
     InvalidPosition,
     /// An atomic batch names a bucket that is not exact, or several buckets.
     NotExact,
+    /// The body does not match its digest.
+    DigestMismatch,
     /// Anything else that is wrong with a request.
     InvalidRequest,
     /// The caller is not authenticated.
@@ -99,6 +101,8 @@ pub enum Code {
     NoAuthority,
     /// A condition did not hold.
     PreconditionFailed,
+    /// The range begins behind the end of the value.
+    RangeNotSatisfiable,
     /// Another write came with the same `Idempotency-Key`.
     IdempotencyKeyReused,
     /// The condition of another operation of an atomic batch did not hold.

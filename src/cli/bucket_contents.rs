@@ -26,7 +26,7 @@ const MAX_LISTED: u64 = 20_000;
 /// How long keys are counted.
 const COUNTING: Duration = Duration::from_secs(30);
 
-/// Deletes all keys of a bucket, and keeps its properties. Keys that clients write meanwhile may stay.
+/// Deletes all keys of a bucket, and keeps its properties. Also frees the space of expired values. Keys that clients write meanwhile may stay.
 #[derive(Args, Debug)]
 pub(super) struct ClearArgs {
     /// The bucket
@@ -84,17 +84,23 @@ fn render(found: &BucketsView<String>) -> String {
     if found.buckets.is_empty() {
         return "no bucket holds keys\n".into();
     }
-    let columns = [("BUCKET", Align::Left), ("KEYS", Align::Right), ("SIZE", Align::Right)];
+    let columns = [
+        ("BUCKET", Align::Left),
+        ("KEYS", Align::Right),
+        ("SIZE", Align::Right),
+        ("EXPIRED", Align::Right),
+    ];
     let mut table = Table::new(columns);
     for (bucket, listed) in &found.buckets {
-        let [keys, size] = match listed.contents {
-            Some(BucketContents { keys, bytes, estimated }) => {
+        let [keys, size, expired] = match listed.contents {
+            Some(BucketContents { keys, bytes, expired_bytes, estimated }) => {
                 let about = if estimated { "~" } else { "" };
-                [format!("{about}{}", HumanCount(keys)), format!("{about}{}", HumanBytes(bytes))]
+                let size = |bytes| format!("{about}{}", HumanBytes(bytes));
+                [format!("{about}{}", HumanCount(keys)), size(bytes), size(expired_bytes)]
             }
-            None => ["-".into(), "-".into()],
+            None => ["-", "-", "-"].map(String::from),
         };
-        table.push([bucket.as_str().into(), keys.into(), size.into()]);
+        table.push([bucket.as_str().into(), keys.into(), size.into(), expired.into()]);
     }
     table.render()
 }
@@ -129,7 +135,8 @@ pub(super) async fn clear(args: &ClearArgs) -> anyhow::Result<()> {
 }
 
 async fn delete_all(client: &Client, args: &ClearArgs, bar: &ProgressBar) -> anyhow::Result<()> {
-    let mut pages = Pages::new(client.clone(), &args.bucket, Some(args.consistency)).unrepaired();
+    let pages = Pages::new(client.clone(), &args.bucket, Some(args.consistency));
+    let mut pages = pages.unrepaired().with_expired();
     let parameters = format!("consistency={}", args.consistency);
     let deletion = |view: KeyView| -> Value {
         json!({"method": "DELETE", "bucket": args.bucket, "key": view.key, "key64": view.key64})

@@ -41,20 +41,21 @@ pub(super) struct Pages {
     /// The cursor of the next page; `None` for the first page.
     cursor: Option<String>,
     is_done: bool,
-    is_unrepaired: bool,
+    /// Flags that older releases reject, the newest last.
+    flags: Vec<&'static str>,
 }
 
 impl Pages {
     pub(super) fn new(client: Client, bucket: &Bucket, level: Option<Level>) -> Self {
         let level = level.map_or_else(String::new, |level| format!("&consistency={level}"));
         let path = format!("/v1/keys/{bucket}?timeout=30s{level}");
-        Self { client, path, cursor: None, is_done: false, is_unrepaired: false }
+        Self { client, path, cursor: None, is_done: false, flags: Vec::new() }
     }
 
     /// Pages through the results of an index query. Queries take no consistency level.
     pub(super) fn of_index(client: Client, bucket: &Bucket, index: &IndexName) -> Self {
         let path = format!("/v1/index/{bucket}/{index}?timeout=30s");
-        Self { client, path, cursor: None, is_done: false, is_unrepaired: false }
+        Self { client, path, cursor: None, is_done: false, flags: Vec::new() }
     }
 
     /// Adds a parameter that can be any bytes.
@@ -68,8 +69,15 @@ impl Pages {
 
     /// Lists keys even if full disks refuse their read repair.
     #[must_use]
-    pub(super) const fn unrepaired(mut self) -> Self {
-        self.is_unrepaired = true;
+    pub(super) fn unrepaired(mut self) -> Self {
+        self.flags.push("&unrepaired=true");
+        self
+    }
+
+    /// Also lists the keys whose expired values still take space.
+    #[must_use]
+    pub(super) fn with_expired(mut self) -> Self {
+        self.flags.push("&expired=true");
         self
     }
 
@@ -92,12 +100,9 @@ impl Pages {
         let fetch = async |path: &str| {
             send_again(|| Ok(self.client.request("GET", path).timeout(LONGEST))).await
         };
-        let flag = if self.is_unrepaired { "&unrepaired=true" } else { "" };
-        let mut response = fetch(&format!("{path}{flag}")).await?;
-        // Releases before 0.5.0 reject the flag.
-        if self.is_unrepaired && response.status == StatusCode::BAD_REQUEST {
-            response = fetch(&path).await?;
-            self.is_unrepaired = false;
+        let mut response = fetch(&format!("{path}{}", self.flags.concat())).await?;
+        while response.status == StatusCode::BAD_REQUEST && self.flags.pop().is_some() {
+            response = fetch(&format!("{path}{}", self.flags.concat())).await?;
         }
         anyhow::ensure!(response.status.is_success(), problem(&response));
         let page: KeysView =

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::Node;
 use crate::disk::directory::Directory;
 use crate::layout::Place;
-use crate::replica::tree_entry::{Deleted, TreeEntry, decode_digest, leaf_of};
+use crate::replica::tree_entry::{Deleted, DeletedKind, TreeEntry, decode_digest, leaf_of};
 use crate::replica::{is_left_over, is_to_be_dropped};
 use starling_peer::messages::ExactTrouble;
 use starling_protocol::causality::Record;
@@ -106,6 +106,7 @@ impl Node {
             left.insert(key, value);
         }
         let mut deleted: BTreeMap<_, _> = self.all(Space::Deletes).await.into_iter().collect();
+        deleted.retain(|_, value| !Deleted::is_expiring(value));
         for (key, stored) in self.all(Space::Records).await {
             let Ok((vnode, path)) = parse_record_key(&key) else { continue };
             let leaf = leaf_of(shape, &path);
@@ -123,7 +124,11 @@ impl Node {
             }
             let entry = tree_entry.entry_key(&Place::new(vnode, path.clone())).unwrap_or(key);
             let there = deleted.remove(&entry).and_then(|value| Deleted::decode(&value).ok());
-            if there.map(|there| (there.kind, there.digest)) != tree_entry.deleted() {
+            let noted = there.map(|there| match there.kind {
+                DeletedKind::DatedByExpiry => (DeletedKind::Dated, there.digest),
+                kind => (kind, there.digest),
+            });
+            if noted != tree_entry.deleted() {
                 wrong.push(format!("{path:?} is {tree_entry:?}, and noted as {there:?}"));
             }
             if let Some(digest) = tree_entry.in_tree() {

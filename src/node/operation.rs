@@ -88,6 +88,8 @@ pub struct Freshness {
     pub max_staleness_ms: Option<NonZeroU32>,
     /// A list does not wait for read repair, which full disks refuse.
     pub is_unrepaired: bool,
+    /// A list also has the values that have expired, and still take space.
+    pub has_expired: bool,
 }
 
 impl Freshness {
@@ -204,6 +206,9 @@ pub struct GetAnswer {
     pub expires_ms: Option<u64>,
     /// When the key was changed last; `None` if nothing is known of it.
     pub modified: Option<Modified>,
+    /// Whether the key has concurrent versions, shown or not. Those may share a date, so the date does not identify
+    /// the value.
+    pub has_rivals: bool,
     /// How many siblings the key has (1 for a single value; 0 where nothing is shown).
     pub siblings: usize,
     /// Identifies the set of versions.

@@ -50,7 +50,7 @@ pub use answer::{
 };
 pub use asker::{Asker, only_joins};
 pub use bundle::{Bundle, KeyAnswer, KeyAsk, KeyReply, KeyRequest};
-pub use census::BucketCount;
+pub use census::{BucketCensus, BucketCount};
 pub use changes::{ChangesAnswer, ChangesAsk};
 pub use encoding::{
     Aside, Unsayable, Versioned, decode, decode_reply, decode_request, decode_with, encode,
@@ -326,6 +326,8 @@ pub enum Request {
     },
     /// A request about the health of the sender or the receiver. Since version 16.
     Health(HealthAsk),
+    /// Takes the place of [`Request::Census`], and also counts expired bytes. Since version 16.
+    CensusWithExpired(Vec<VnodeId>),
 }
 
 impl Request {
@@ -425,6 +427,15 @@ pub enum PurgeOrder {
     /// Confirm that each key's record has one of the two digests given for it. Used for another site's purge. Since
     /// version 14.
     Holds(Vec<(KeyPath, [u64; 2])>),
+    /// Confirm that the values of each record expired long enough ago, or have given up their bytes. The digests are those
+    /// before and after that step. Since version 16.
+    ConfirmExpired {
+        keys: Vec<(KeyPath, [u64; 2])>,
+        /// The sender's disk runs full, so the short grace period applies where it may.
+        is_urgent: bool,
+    },
+    /// Free the expired values of these records, if they are unchanged. Since version 16.
+    FreeExpired(Vec<PurgeKey>),
 }
 
 /// The part of a record to read.

@@ -121,7 +121,7 @@ impl Database {
     }
 
     pub(super) fn family(&self, space: Space) -> &Arc<BoundColumnFamily<'_>> {
-        self.with_dependent(|_, it| it.handles[space as usize].get().unwrap_or(&it.empty))
+        self.with_dependent(|_, it| it.handles[space.stored() as usize].get().unwrap_or(&it.empty))
     }
 
     /// The spaces that have a column family.

@@ -85,7 +85,7 @@ use record_cache::{CacheKey, Known, RecordCache};
 use set_aside::SetAside;
 use starling_types::{FeatureLevel, Order};
 use statistics::ReadCounters;
-use tidy::Tidying;
+use tidy::{Garbage, Tidying};
 use writer::{Inlets, WriteCounters, WriterThreads};
 
 /// A store in one directory. Dropping it without [`Store::close`] still writes the queued batches, but flushes nothing:
@@ -108,6 +108,7 @@ struct Inner {
     /// `None` once closed. Held locked while closing, so that a second closer waits.
     threads: Mutex<Option<(WriterThreads, Tidying)>>,
     monitor: Arc<Monitor>,
+    garbage: Arc<Garbage>,
     /// The damaged data file that a read has hit.
     damaged: Arc<ArcSwapOption<Broken>>,
     memory_only: ReadOptions,
@@ -115,8 +116,8 @@ struct Inner {
     slots: Arc<Semaphore>,
     concurrent_reads: u32,
     readers: Arc<Readers>,
-    /// Of the records, and of the exact buckets.
-    large_reads: [Arc<LargeReads>; 2],
+    /// Of the records, of the exact buckets, and of the outlines. Older pointers have no outline, so those can be large.
+    large_reads: [Arc<LargeReads>; 3],
     shared: SharedOptions,
     writes: Arc<WriteCounters>,
     reads: ReadCounters,
@@ -175,7 +176,8 @@ impl RocksStore {
         let failed = |error: io::Error| open::io_error(dir, &error);
         let doubts = salvage::doubts(folder.held()).map_err(failed)?;
         let monitor = Arc::new(Monitor::new(folder).map_err(failed)?);
-        let tidying = Tidying::start(&database, &monitor, options.min_free_bytes);
+        let garbage = Arc::default();
+        let tidying = Tidying::start(&database, &monitor, &garbage, options.min_free_bytes);
         let writers =
             WriterThreads::start(&database, options, &inlets, &records, &writes, &monitor);
         let threads = (writers.map_err(failed)?, tidying.map_err(failed)?);
@@ -189,12 +191,13 @@ impl RocksStore {
             home: Handle::try_current().ok(),
             threads: Mutex::new(Some(threads)),
             monitor,
+            garbage,
             memory_only: read::memory_only(),
             records,
             slots: Arc::new(Semaphore::new(options.concurrent_reads as usize)),
             concurrent_reads: options.concurrent_reads,
             readers: Arc::default(),
-            large_reads: [(); 2].map(|()| Arc::new(LargeReads::new(options))),
+            large_reads: [(); 3].map(|()| Arc::new(LargeReads::new(options))),
             shared,
             writes,
             reads: ReadCounters::default(),
@@ -302,6 +305,7 @@ impl Inner {
         match space {
             Space::Records => Some(&self.large_reads[0]),
             Space::Exact => Some(&self.large_reads[1]),
+            Space::Outlines => Some(&self.large_reads[2]),
             _ => None,
         }
     }
@@ -455,7 +459,8 @@ impl Store for RocksStore {
                 Known::Nothing(since) => {
                     // Don't count background reads: they are mostly cold, and would distort the hit rate of clients'
                     // reads.
-                    let is_counted = space == Space::Records && self.inner.at_home().is_some();
+                    let is_counted =
+                        space.stored() == Space::Records && self.inner.at_home().is_some();
                     let rate = is_counted.then_some(&self.inner.hit_rate);
                     if rate
                         .is_some_and(|rate| !rate.is_worth_a_look() && !self.inner.is_disk_slow())
@@ -693,6 +698,17 @@ impl Store for RocksStore {
     fn compaction_bytes(&self) -> u64 {
         let database = self.inner.database.load();
         database.as_ref().map_or(0, |database| statistics::compaction_bytes(database))
+    }
+
+    fn note_shrunk(&self, before_bytes: u64, after_bytes: u64) {
+        // Value files count their dead records themselves.
+        if before_bytes < values::LARGE_BYTES as u64 {
+            self.inner.garbage.note_shrunk(before_bytes - after_bytes);
+        }
+    }
+
+    fn note_dropped(&self, space: Space, ranges: Vec<KeyRange>) {
+        self.inner.garbage.note_dropped(space, ranges);
     }
 
     fn statistics(&self) -> StoreStatistics {

@@ -311,6 +311,7 @@ fn read_error(database: &Database, space: Space, error: &rocksdb::Error) -> Read
 }
 
 pub(super) fn classified(space: Space, error: &rocksdb::Error) -> ReadError {
+    let space = space.stored();
     let cause = EngineError::new(error);
     match error.kind() {
         ErrorKind::Corruption if !is_inaccessible(error.as_ref()) => {

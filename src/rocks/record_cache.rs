@@ -54,6 +54,7 @@ impl<'a> CacheKey<'a> {
 
     /// `None` if such a key is never cached.
     pub(super) fn of(space: Space, key: &'a [u8]) -> Option<Self> {
+        let space = space.stored();
         let is_cached = match space {
             Space::Exact => CopyKeys::is_key_row(key),
             _ => has_cached_keys(space),

@@ -29,7 +29,10 @@ impl RocksSnapshot {
 impl Snapshot for RocksSnapshot {
     /// Unlike a scan, a look-up uses the filters, and reads only the file that has the key.
     fn get(&self, space: Space, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, ReadError>> {
-        assert!(space != Space::Records || self.pin.is_some(), "this snapshot has no records");
+        assert!(
+            space.stored() != Space::Records || self.pin.is_some(),
+            "this snapshot has no records"
+        );
         let number = self.number;
         self.inner.read_values(space, &key.clone(), move |inner, database| {
             let snapshot = database.snapshot(number).ok_or(ReadError::Closed)?;
@@ -58,7 +61,10 @@ impl Snapshot for RocksSnapshot {
         order: Order,
         limit: ScanLimit,
     ) -> BoxFuture<'_, Result<Page, ReadError>> {
-        assert!(space != Space::Records || self.pin.is_some(), "this snapshot has no records");
+        assert!(
+            space.stored() != Space::Records || self.pin.is_some(),
+            "this snapshot has no records"
+        );
         let number = self.number;
         self.inner.read_values(space, &range.start.clone(), move |inner, database| {
             let snapshot = database.snapshot(number).ok_or(ReadError::Closed)?;

@@ -8,11 +8,13 @@
 //! If a file is still being read when a compaction replaces it, RocksDB deletes it only at the next flush or
 //! compaction. On a full disk neither runs, so this module makes RocksDB delete those files.
 //!
-//! Dropped vnodes and full disks need more than that: see [`dropped`] and [`cramped`].
+//! Dropped vnodes, dropped buckets, expired values and full disks need more than that: see [`dropped`], [`garbage`] and
+//! [`cramped`].
 
 mod compactions;
 mod cramped;
 mod dropped;
+mod garbage;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,6 +23,7 @@ use std::time::Duration;
 
 use rocksdb::FlushOptions;
 use rocksdb::properties::{ESTIMATE_NUM_KEYS, NUM_DELETES_ACTIVE_MEM_TABLE};
+use tokio::time::Instant;
 
 use starling_storage::Space;
 
@@ -28,6 +31,8 @@ use super::database::Database;
 use super::monitor::Monitor;
 use super::stop::Stop;
 use cramped::Cramped;
+use garbage::Collector;
+pub(super) use garbage::Garbage;
 
 /// The interval between checks.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -51,6 +56,7 @@ impl Tidying {
     pub(super) fn start(
         database: &Arc<Database>,
         monitor: &Arc<Monitor>,
+        garbage: &Arc<Garbage>,
         floor: u64,
     ) -> std::io::Result<Self> {
         let stop = Arc::<Stop>::default();
@@ -64,6 +70,7 @@ impl Tidying {
             ranges: 0,
             cleared_ranges: None,
             cramped: Cramped::new(floor),
+            collector: Collector::new(garbage, floor),
         };
         let look = move || {
             while !looks.stop.wait(LOOK_EVERY) {
@@ -101,6 +108,7 @@ struct Looks {
     /// deleted before the store was opened.
     cleared_ranges: Option<u64>,
     cramped: Cramped,
+    collector: Collector,
 }
 
 impl Looks {
@@ -113,6 +121,7 @@ impl Looks {
         }
         self.clear_ranges();
         self.cramped.look(&self.database, &self.monitor, &self.stop);
+        self.collector.look(&self.database, self.monitor.free_bytes(), Instant::now());
     }
 
     /// Frees the space of deleted ranges once the range deletions have stopped.

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use starling_node::Clock;
-use starling_protocol::causality::{Liveness, Record};
+use starling_protocol::causality::{Liveness, Outline};
 use starling_storage::schema::parse_record_key;
 use starling_storage::{KeyRange, ReadError, ScanLimit, Space, Store};
 use starling_telemetry::usage::{MOST_BUCKETS, OTHER_BUCKETS};
@@ -36,6 +36,7 @@ const MAX_COUNTED: usize = 10_000;
 struct BucketSize {
     keys: u64,
     bytes: u64,
+    expired_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -77,11 +78,11 @@ pub(super) fn register_census(
 impl Census {
     async fn of(store: &dyn Store, clock: &dyn Clock) -> Result<Self, ReadError> {
         let (mut census, mut cursor) =
-            (Self::default(), store.cursor(Space::Records, KeyRange::all()));
+            (Self::default(), store.cursor(Space::Outlines, KeyRange::all()));
         let mut begun = Instant::now();
         while let Some(entries) = cursor.next_page(PAGE).await? {
             let now_ms = clock.wall_ms();
-            entries.into_iter().for_each(|(key, record)| census.add(&key, record, now_ms));
+            entries.into_iter().for_each(|(key, record)| census.add(&key, &record, now_ms));
             if !cursor.is_done() {
                 sleep(begun.elapsed() * RESTS_TIMES).await;
                 begun = Instant::now();
@@ -91,19 +92,27 @@ impl Census {
     }
 
     /// Counts a record, unless it is damaged.
-    fn add(&mut self, key: &[u8], record: Bytes, now_ms: u64) {
-        let (Ok((_, path)), Ok(record)) =
-            (parse_record_key(key), Record::from_stored_bytes(record))
+    fn add(&mut self, key: &[u8], stored: &Bytes, now_ms: u64) {
+        let (Ok((_, path)), Ok((outline, _))) = (parse_record_key(key), Outline::decode(stored))
         else {
             return;
         };
+        let record = &outline.record;
         let shown = record.at(now_ms);
-        if shown.has_live_value() {
+        let size = BucketSize {
+            keys: u64::from(shown.has_live_value()),
+            bytes: outline.body_bytes(shown.versions()),
+            expired_bytes: outline.expired_bytes(now_ms),
+        };
+        if size != BucketSize::default() {
             let bucket = path.bucket.as_str();
             let is_counted = self.buckets.len() < MAX_COUNTED || self.buckets.contains_key(bucket);
-            let size = BucketSize { keys: 1, bytes: shown.value_bytes() as u64 };
             self.grow(if is_counted { bucket } else { OTHER_BUCKETS }, size);
-        } else if !record.is_husk() && record.may_go_from().is_some_and(|from_ms| from_ms > 0) {
+        }
+        if size.keys == 0
+            && !record.is_husk()
+            && record.may_go_from().is_some_and(|from_ms| from_ms > 0)
+        {
             self.dated_tombstones += 1;
         }
     }
@@ -112,6 +121,7 @@ impl Census {
         let size = self.buckets.entry(bucket.to_owned()).or_default();
         size.keys += by.keys;
         size.bytes += by.bytes;
+        size.expired_bytes += by.expired_bytes;
     }
 
     /// The buckets with the most keys, and all others together.
@@ -133,7 +143,12 @@ impl Census {
                 "Size of the values that this node stores",
                 size.bytes as f64,
             );
-            [keys, bytes].map(|sample| sample.with_label("bucket", bucket))
+            let expired = Sample::gauge(
+                "bucket_expired_bytes",
+                "Size of the expired values that this node still stores",
+                size.expired_bytes as f64,
+            );
+            [keys, bytes, expired].map(|sample| sample.with_label("bucket", bucket))
         });
         samples.collect()
     }
@@ -147,7 +162,7 @@ mod tests {
     fn the_smallest_buckets_share_a_series() {
         let mut census = Census::default();
         for keys in 1..=MOST_BUCKETS as u64 + 3 {
-            census.grow(&format!("b{keys}"), BucketSize { keys, bytes: 0 });
+            census.grow(&format!("b{keys}"), BucketSize { keys, ..BucketSize::default() });
         }
         let samples = census.samples();
         let keys: Vec<&Sample> = samples.iter().filter(|it| it.name == "bucket_keys").collect();

@@ -337,7 +337,7 @@ impl Store for SimDisk {
         if state.is_closed {
             return Err(ReadError::Closed);
         }
-        if space == Space::Records && state.happens(|faults| faults.miss) {
+        if space.stored() == Space::Records && state.happens(|faults| faults.miss) {
             return Ok(Cached::Miss);
         }
         self.shared.memory.get_cached(space, key)
@@ -350,7 +350,8 @@ impl Store for SimDisk {
                 if state.is_closed {
                     return Err(ReadError::Closed);
                 }
-                let fails = space == Space::Records && state.happens(|faults| faults.read_error);
+                let fails =
+                    space.stored() == Space::Records && state.happens(|faults| faults.read_error);
                 (state.draw(|faults| &faults.read), fails)
             };
             let _lap = self.shared.times.reads.start();

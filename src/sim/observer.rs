@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use super::history::ValueId;
 use super::history::value_id;
 use starling_node::record_of_hint;
-use starling_protocol::causality::{Context, Dot, Origin, Record};
+use starling_protocol::causality::{Context, Dot, Origin, Record, VersionHead};
 use starling_protocol::cluster::{ClusterState, StampedState, StateDelta, StateStamp};
 use starling_storage::schema::{MetaKey, parse_hint_key, parse_record_key};
 use starling_storage::{Batch, BatchEntry, MemoryStore, Space, frame};
@@ -23,7 +23,7 @@ pub struct SeenVersion {
     pub expires_ms: u64,
     /// The version has an `Idempotency-Key` receipt, and its minter knew every version in the write's context.
     pub is_done_once: bool,
-    checksum: u64,
+    head: VersionHead,
 }
 
 impl SeenVersion {
@@ -275,9 +275,16 @@ impl ObserverState {
             let (value, head) = (value_id(version), version.head());
             let is_named = !record.receipts().within(&[head.dot].into_iter().collect()).is_empty();
             let is_done_once = is_named && (head.origin == Origin::Plain || head.knew_replaced);
-            let (expires_ms, checksum) = (head.expires_ms, head.checksum);
-            let seen = SeenVersion { value, expires_ms, is_done_once, checksum };
-            let first = *known.entry(version.dot()).or_insert(seen);
+            let seen = SeenVersion { value, expires_ms: head.expires_ms, is_done_once, head };
+            let first = known.entry(version.dot()).or_insert(seen);
+            // An expired value may give up its bytes. Another site may send it in that form first.
+            if first.head.is_freed_form_of(head) {
+                *first = seen;
+            }
+            let first = *first;
+            if head.is_freed_form_of(first.head) {
+                continue;
+            }
             // Ignore `is_done_once`, which can change: a record forgets its oldest `Idempotency-Key` receipts.
             if first != (SeenVersion { is_done_once: first.is_done_once, ..seen }) {
                 let dot = version.dot();

@@ -111,6 +111,7 @@ impl AskedFreshness {
             request_id: RequestId::from_random(id),
             freshness: Freshness {
                 is_unrepaired: false,
+                has_expired: false,
                 session,
                 max_staleness_ms: self.bound_ms.and_then(NonZeroU32::new),
             },

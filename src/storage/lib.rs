@@ -92,9 +92,13 @@ pub enum Space {
     Index,
     /// The keys of the records in each value file. Only the store on disk uses this space.
     Values,
+    /// A view of [`Space::Records`] that takes no writes. It may have an outline in place of a large record, which saves
+    /// reading the value file. [`Outline::decode`](starling_protocol::causality::Outline::decode) takes both.
+    Outlines,
 }
 
 impl Space {
+    /// The spaces that are stored.
     pub const ALL: [Self; 12] = [
         Self::Meta,
         Self::Records,
@@ -109,6 +113,14 @@ impl Space {
         Self::Index,
         Self::Values,
     ];
+
+    /// The space that holds the entries of this one.
+    pub const fn stored(self) -> Self {
+        match self {
+            Self::Outlines => Self::Records,
+            stored => stored,
+        }
+    }
 
     /// The feature level that a store has to [require](Store::require) before this space takes writes. Until then the
     /// space reads as empty.
@@ -125,7 +137,7 @@ impl Space {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Meta => "meta",
-            Self::Records => "records",
+            Self::Records | Self::Outlines => "records",
             Self::Vnodes => "vnodes",
             Self::Hints => "hints",
             Self::Trees => "trees",
@@ -529,6 +541,13 @@ pub trait Store: Send + Sync + 'static {
         0
     }
 
+    /// Tells the store that a record's values now take fewer bytes. If that adds up to much, the store frees the space
+    /// without waiting for further writes.
+    fn note_shrunk(&self, _before_bytes: u64, _after_bytes: u64) {}
+
+    /// Tells the store that entries in these ranges were deleted for good. It frees their space within minutes.
+    fn note_dropped(&self, _space: Space, _ranges: Vec<KeyRange>) {}
+
     /// Figures for the metrics. May take some 100 µs: for scrapes, not for requests.
     fn statistics(&self) -> StoreStatistics;
 
@@ -547,6 +566,12 @@ pub struct FilePart {
     /// Discards the parts of an interrupted attempt.
     pub is_first: bool,
     pub is_last: bool,
+}
+
+/// The form of a record in [`Space::Outlines`]; `None` for bytes that are no record.
+#[doc(hidden)]
+pub fn outline_of(record: &Bytes) -> Option<Bytes> {
+    starling_protocol::causality::Outline::encode(record).ok()
 }
 
 /// The length of a value that was read.

@@ -68,7 +68,7 @@ struct ColdKeys {
 impl ColdKeys {
     fn has(&self, space: Space, key: &[u8]) -> bool {
         !self.delay.is_zero()
-            && self.keys.lock().contains(&(space as usize, Bytes::copy_from_slice(key)))
+            && self.keys.lock().contains(&(space.stored() as usize, Bytes::copy_from_slice(key)))
     }
 
     /// Reads keys at the same time.
@@ -77,7 +77,7 @@ impl ColdKeys {
             tokio::time::sleep(self.delay).await;
             let mut cold = self.keys.lock();
             for key in keys {
-                cold.remove(&(space as usize, key));
+                cold.remove(&(space.stored() as usize, key));
             }
         }
     }
@@ -279,16 +279,22 @@ fn replace(maps: &mut Maps, space: Space, key: Bytes, value: Option<Bytes>) -> O
     }
 }
 
+/// A stored value as a read returns it. Half of the records stand in for large ones, so that tests meet both forms.
+fn as_read(space: Space, stored: &Bytes) -> Bytes {
+    let is_outlined = space == Space::Outlines && stored.len().is_multiple_of(2);
+    is_outlined.then(|| crate::outline_of(stored)).flatten().unwrap_or_else(|| stored.clone())
+}
+
 fn page_of(maps: &Maps, space: Space, ranges: &[KeyRange], order: Order, limit: ScanLimit) -> Page {
     let mut page = PageBuilder::new(limit);
     for range in ranges.iter().filter(|range| !range.is_empty()) {
-        let mut entries = maps[space as usize].range::<[u8], _>(range.bounds());
+        let mut entries = maps[space.stored() as usize].range::<[u8], _>(range.bounds());
         let mut next = || match order {
             Order::Ascending => entries.next(),
             Order::Descending => entries.next_back(),
         };
         while let Some((key, value)) = next() {
-            if !page.push(key.clone(), value.clone()) {
+            if !page.push(key.clone(), as_read(space, value)) {
                 return page.finish();
             }
         }
@@ -301,6 +307,7 @@ fn readable(
     space: Space,
     unreadable: Option<&(Space, KeyRange)>,
 ) -> Result<Page, ReadError> {
+    let space = space.stored();
     let is_unreadable = unreadable.is_some_and(|(damaged, range)| {
         *damaged == space && page.entries.iter().any(|(key, _)| range.contains(key))
     });
@@ -367,7 +374,8 @@ impl Store for MemoryStore {
             return Ok(Cached::Miss);
         }
         state.statistics.cache_hits += 1;
-        Ok(Cached::Hit(state.maps[space as usize].get(key).cloned()))
+        let stored = state.maps[space.stored() as usize].get(key);
+        Ok(Cached::Hit(stored.map(|stored| as_read(space, stored))))
     }
 
     fn get(&self, space: Space, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, ReadError>> {

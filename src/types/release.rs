@@ -138,6 +138,12 @@ pub const TOUCHES_SINCE: FeatureLevel = FeatureLevel(5);
 /// From this level on, the minter can increment numbers in a value of an `lww` bucket.
 pub const INCREMENTS_SINCE: FeatureLevel = FeatureLevel(5);
 
+/// From this level on, the pointer to a value file has the outline of its record.
+pub const OUTLINES_SINCE: FeatureLevel = FeatureLevel(5);
+
+/// From this level on, an expired value gives up its bytes before its key is purged, and nodes count such bytes.
+pub const FREEING_SINCE: FeatureLevel = FeatureLevel(5);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 7] =

@@ -32,6 +32,7 @@ mod exact_commands;
 mod examples;
 mod exits;
 mod failures;
+mod files;
 mod garbage;
 mod growing;
 mod hang_ups;

@@ -27,10 +27,16 @@ async fn a_read_with_a_current_etag_is_304() {
     let reply = client.ask("GET", "/v1/kv/b/k", &[("If-None-Match", &json)]).await;
     assert_eq!((reply.status, reply.header("etag")), (304, Some(&*json)));
     let multipart = [("If-None-Match", json.as_str()), ("Accept", "multipart/mixed")];
+    // The second read fetches the bodies.
+    server.script.then(siblings(b"x"));
     server.script.then(siblings(b"x"));
     assert_eq!(client.ask("GET", "/v1/kv/b/k", &multipart).await.status, 300, "another form");
-    let dates = [("If-Modified-Since", "Sun, 06 Nov 2094 08:49:37 GMT")];
-    assert_eq!(client.ask("GET", "/v1/kv/b/k", &dates).await.status, 200);
+    for (date, status) in
+        [("Sun, 06 Nov 1994 08:49:37 GMT", 304), ("Sun, 06 Nov 1994 08:49:36 GMT", 200)]
+    {
+        let reply = client.ask("GET", "/v1/kv/b/k", &[("If-Modified-Since", date)]).await;
+        assert_eq!(reply.status, status, "{date}");
+    }
     let reply = client.ask("GET", "/v1/kv/b/k", &[("If-None-Match", "bare")]).await;
     assert_eq!(reply.problem(), "invalid-request");
 }
@@ -84,13 +90,12 @@ async fn a_tag_that_can_match_nothing_is_pointed_out() {
 const WRITTEN: &str = "Sun, 06 Nov 1994 08:49:37 GMT";
 
 #[tokio::test]
-async fn reads_ignore_date_conditions_and_writes_ignore_if_modified_since() {
+async fn reads_ignore_if_unmodified_since_and_writes_ignore_if_modified_since() {
     let server = Server::start().await;
     let mut client = server.client().await;
-    for name in ["If-Unmodified-Since", "If-Modified-Since"] {
-        let reply = client.ask("GET", "/v1/kv/b/k", &[(name, WRITTEN)]).await;
-        assert_eq!((reply.status, reply.header("last-modified")), (200, Some(WRITTEN)), "{name}");
-    }
+    let earlier = ("If-Unmodified-Since", "Sun, 06 Nov 1994 08:49:36 GMT");
+    let reply = client.ask("GET", "/v1/kv/b/k", &[earlier]).await;
+    assert_eq!((reply.status, reply.header("last-modified")), (200, Some(WRITTEN)));
     for method in ["PUT", "DELETE"] {
         let since = ("If-Modified-Since", WRITTEN);
         assert_eq!(client.ask(method, "/v1/kv/b/k", &[since]).await.status, 204);

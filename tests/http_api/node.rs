@@ -219,6 +219,7 @@ fn found(shown: Shown, siblings: usize) -> GetAnswer {
         modified: modified(&shown),
         shown,
         left_out_bytes: None,
+        has_rivals: false,
         siblings,
         set,
         context,

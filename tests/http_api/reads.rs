@@ -33,7 +33,7 @@ async fn one_value_is_200_as_stored() {
     for method in ["GET", "HEAD"] {
         let stored = version(1, Content::Value(stored.clone()));
         server.script.then(Step::Found(Shown::One(stored), 1));
-        let reply = client.ask(method, "/v1/kv/b/k", &[("Range", "bytes=0-1")]).await;
+        let reply = client.ask(method, "/v1/kv/b/k", &[("Range", "bytes=0-1,3-4")]).await;
         assert_eq!(reply.status, 200);
         let body: &[u8] = if method == "GET" { b"\0raw\xff" } else { b"" };
         assert_eq!(reply.body, body);

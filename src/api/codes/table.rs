@@ -20,7 +20,7 @@ const fn later(about: About, seconds: u16) -> About {
 }
 
 /// One entry for each code, in the order of [`Code`].
-pub static ABOUT: [About; 64] = [
+pub static ABOUT: [About; 66] = [
     about(
         Code::InvalidBucket,
         "invalid-bucket",
@@ -104,6 +104,17 @@ pub static ABOUT: [About; 64] = [
         [
             "The operations of an atomic batch are in several buckets, or in one that is not exact. Nothing was written.",
             "Keep the keys that change together in one bucket, and make it exact while it is empty.",
+        ],
+    ),
+    about(
+        Code::DigestMismatch,
+        "digest-mismatch",
+        StatusCode::BAD_REQUEST,
+        "The body does not match its digest",
+        [
+            "The body that has arrived does not have the digest in Content-Digest or Content-MD5. Nothing was written.",
+            "Send the request again. If that fails too, compute the digest from the bytes as they are sent, after any \
+             compression.",
         ],
     ),
     about(
@@ -494,6 +505,16 @@ pub static ABOUT: [About; 64] = [
         ],
     ),
     about(
+        Code::RangeNotSatisfiable,
+        "range-not-satisfiable",
+        StatusCode::RANGE_NOT_SATISFIABLE,
+        "The range is outside the value",
+        [
+            "Range has none of the value's bytes. Content-Range has the value's length.",
+            "If you resume a download and have that many bytes, it is complete. Otherwise read the value without Range.",
+        ],
+    ),
+    about(
         Code::IdempotencyKeyReused,
         "idempotency-key-reused",
         StatusCode::UNPROCESSABLE_ENTITY,
@@ -706,7 +727,8 @@ pub static ABOUT: [About; 64] = [
             [
                 "The free space is below storage.min_free_bytes. Nothing was written; reads still \
                  work, and deletions until half of that space is used up.",
-                "Delete values that nobody needs, free some other space, or add a node.",
+                "Delete values that nobody needs, free some other space, or add a node. `starling cluster status` \
+                 says whether expired values take the space.",
             ],
         ),
         30,

@@ -23,7 +23,7 @@ const SECOND_FORMAT: u32 = 2;
 const THIRD_FORMAT: u32 = 3;
 
 /// The format version of a plan that release 0.5.0 must reject. That release would stop a restore at the first record of a
-/// yielding write.
+/// yielding write, or at the first pointer with an outline.
 const FOURTH_FORMAT: u32 = 4;
 
 /// The content of one of these files.
@@ -41,10 +41,7 @@ impl Sealed for Manifest {
 
 impl Sealed for BackupPlan {
     fn format(&self) -> u32 {
-        let may_yield = |it: &Value| it["resolve"] == "lww" || it["documents"] == true;
-        if self.feature_level >= YIELDING_SINCE.get()
-            && self.buckets.values().chain([&self.defaults]).any(may_yield)
-        {
+        if self.feature_level >= YIELDING_SINCE.get() {
             return FOURTH_FORMAT;
         }
         let has_eras = self.feature_level >= ERAS_SINCE.get();

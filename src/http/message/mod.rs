@@ -3,6 +3,7 @@
 
 pub mod accept;
 pub mod answer;
+pub mod digests;
 pub mod error;
 pub mod headers;
 pub mod late;
@@ -11,5 +12,6 @@ pub mod origin;
 pub mod parameters;
 pub mod preconditions;
 pub mod query;
+pub mod range;
 pub mod target;
 pub mod unread;

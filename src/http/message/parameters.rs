@@ -198,7 +198,7 @@ impl<'a> RawParameters<'a> {
             }
             Kind::Batch => "batches take consistency, r, w, timeout, sloppy, max_staleness, yield",
             Kind::List => {
-                "lists take prefix, start, end, limit, reverse, values, cursor, consistency, r, timeout, max_staleness, unrepaired"
+                "lists take prefix, start, end, limit, reverse, values, cursor, consistency, r, timeout, max_staleness, unrepaired, expired"
             }
         };
         let slot = self

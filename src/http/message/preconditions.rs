@@ -1,11 +1,11 @@
 //! `If-Match` and `If-None-Match` (RFC 9110, section 13.1). An entity tag is `"<set>"`, where `<set>` is a hash of the
 //! key's set of versions. For siblings it has the suffix `.j` (JSON) or `.m` (multipart). Writes compare only `<set>`.
 //!
-//! Writes also support `If-Unmodified-Since`. Other date conditions are ignored.
+//! Writes also support `If-Unmodified-Since`, and reads `If-Modified-Since`.
 
 use std::time::UNIX_EPOCH;
 
-use http::header::{IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
+use http::header::{IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::error::{Code, Failure};
@@ -87,13 +87,23 @@ pub fn for_write((if_match, if_none_match): &Both<'_>) -> Vec<Condition> {
 /// The date of `If-Unmodified-Since`, in seconds since 1970. `None` if the header must be ignored, because `If-Match`
 /// is present or the date is invalid (RFC 9110, section 13.1.4).
 pub fn unmodified_since(headers: &HeaderMap) -> Option<u64> {
-    let mut lines = headers.get_all(IF_UNMODIFIED_SINCE).iter();
-    let date = lines.next().filter(|_| !headers.contains_key(IF_MATCH))?;
-    if lines.next().is_some() { None } else { parse_date(date.to_str().ok()?) }
+    parse_date(only_line(headers, IF_UNMODIFIED_SINCE)?).filter(|_| !headers.contains_key(IF_MATCH))
+}
+
+/// The same for `If-Modified-Since`, which `If-None-Match` overrides (RFC 9110, section 13.1.3).
+pub fn modified_since(headers: &HeaderMap) -> Option<u64> {
+    let date = parse_date(only_line(headers, IF_MODIFIED_SINCE)?);
+    date.filter(|_| !headers.contains_key(IF_NONE_MATCH))
+}
+
+/// The text of a header that is no list; `None` if it is missing or repeated.
+pub(super) fn only_line(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
+    let mut lines = headers.get_all(name).iter();
+    lines.next().filter(|_| lines.next().is_none())?.to_str().ok()
 }
 
 /// Parses any of the three HTTP date formats into seconds since 1970. Earlier dates give 0.
-fn parse_date(text: &str) -> Option<u64> {
+pub(super) fn parse_date(text: &str) -> Option<u64> {
     if let Ok(date) = httpdate::parse_http_date(text) {
         return date.duration_since(UNIX_EPOCH).ok().map(|since| since.as_secs());
     }

@@ -13,12 +13,14 @@ use http::header::{CONTENT_ENCODING, EXPECT};
 use http::request::Parts;
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::admission::{Admission, Permit};
 use super::allowance::Allowance;
 use super::app::{App, Call};
 use super::tenants::TransferMeter;
+use crate::message::digests::ExpectedDigests;
 use crate::message::error::{Code, Failure};
 use crate::message::limits::HttpLimits;
 use starling_node::memory::{Memory, PATIENCE, SMALL_BYTES, Share};
@@ -55,6 +57,7 @@ pub struct RequestBody<'a> {
     allowance: Option<Allowance>,
     /// Set if the request's token or bucket has limits.
     meter: Option<TransferMeter>,
+    digests: ExpectedDigests,
 }
 
 /// How far a body was read.
@@ -90,6 +93,7 @@ impl<'a> RequestBody<'a> {
             small_share: None,
             allowance: None,
             meter: None,
+            digests: ExpectedDigests::default(),
         }
     }
 
@@ -117,13 +121,17 @@ impl<'a> RequestBody<'a> {
     ///
     /// # Errors
     /// `value-too-large`, before reading if `Content-Length` is too large; `overloaded`; `body-timeout`;
-    /// `invalid-request` if the body is truncated or wrongly framed.
+    /// `invalid-request` if the body is truncated or wrongly framed; `digest-mismatch`.
     pub async fn read(&mut self, max_bytes: usize) -> Result<Bytes, Failure> {
         self.check_announced(max_bytes)?;
+        self.digests.add(&self.head.headers)?;
         let had_place = self.permit.is_some();
         let announced = usize::try_from(self.incoming.size_hint().lower()).unwrap_or(max_bytes);
         self.make_room(announced, Allowance::new(announced as u64, self.limits)).await?;
         let whole = self.read_all(announced, max_bytes).await?;
+        if !self.digests.is_empty() {
+            Box::pin(check_digests(std::mem::take(&mut self.digests), whole.clone())).await?;
+        }
         if had_place && self.permit.is_none() {
             let admitted = self.admission.admit_first(self.memory.into());
             self.permit = Some(admitted.map_err(App::overloaded)?);
@@ -226,7 +234,9 @@ impl<'a> RequestBody<'a> {
                     return Err(Failure::new(Code::InvalidRequest, detail).closing());
                 }
             };
-            // Trailers are ignored.
+            if let Some(trailers) = frame.trailers_ref() {
+                self.digests.add(trailers)?;
+            }
             let Ok(data) = frame.into_data() else { continue };
             self.meter.iter().for_each(|meter| meter.charge(data.len()));
             if data.len() > max_bytes.saturating_sub(self.read_bytes) {
@@ -312,6 +322,15 @@ impl<'a> RequestBody<'a> {
         };
         timeout(MAX_SKIPPING, skip).await.unwrap_or(false)
     }
+}
+
+/// Hashes a large body on another thread, so that it holds up no other request.
+async fn check_digests(digests: ExpectedDigests, body: Bytes) -> Result<(), Failure> {
+    if body.len() <= SMALL_BYTES {
+        return digests.check(&body);
+    }
+    let checked = spawn_blocking(move || digests.check(&body)).await;
+    checked.map_err(|error| Failure::new(Code::Internal, error.to_string()))?
 }
 
 /// The error for a body above the limit.

@@ -105,7 +105,7 @@ function introduction(total) {
 /** @param {string} name */
 function row(name) {
   const properties = catalog.buckets.get(name) ?? {};
-  const { keys, bytes, estimated } = catalog.contents?.get(name) ?? {};
+  const { keys, bytes, expired_bytes: expired, estimated } = catalog.contents?.get(name) ?? {};
   const about = estimated ? "~" : "";
   const rates = catalog.top?.buckets.find(({ bucket }) => bucket === name);
   const leader = properties.exact ? catalog.leaders.get(name) : undefined;
@@ -116,7 +116,7 @@ function row(name) {
       leader === null ? make("small", {}, sign("bad"), " no leader") : small(leader && `leader ${leader}`),
     ],
     keys !== undefined && about + number(keys),
-    bytes !== undefined && about + size(bytes),
+    bytes !== undefined && [about + size(bytes), small(expired ? `${about}${size(expired)} expired` : "")],
     catalog.top && `${rounded(rates ? rates.reads_per_second + rates.writes_per_second : 0)}/s`,
     propertyTags(name),
   ];

@@ -18,7 +18,7 @@ import { ask, describe } from "./api.mjs";
  * @property {string[]} [sites]
  * @property {object} [dropping]
  */
-/** @typedef {{keys?: number, bytes?: number, estimated?: boolean}} Contents */
+/** @typedef {{keys?: number, bytes?: number, expired_bytes?: number, estimated?: boolean}} Contents */
 /** @typedef {{rights: string[], buckets: string[], prefix: string | null}} Grant */
 /**
  * @typedef {object} Rates

@@ -96,6 +96,13 @@ impl BucketDrops {
     pub fn start(self: &Arc<Self>) {
         self.parts.runtime.run(Emptying { drops: Arc::clone(self), pause: Duration::ZERO });
         self.parts.runtime.run(DropRounds { drops: Arc::clone(self), ready: None });
+        let replica = Arc::clone(&self.parts.replica);
+        if let Some(layout) = self.parts.layout.get()
+            && layout.state.features.drops().finished() > 0
+        {
+            let freeing = async move { replica.free_last_drops(&layout.state).await };
+            self.parts.runtime.tasks.spawn(freeing);
+        }
     }
 
     /// Drops a bucket, or joins its running drop. Returns when the drop has finished, or after [`REQUEST_WAITS`].

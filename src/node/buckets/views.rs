@@ -11,7 +11,7 @@ use crate::operation::OperationError;
 use crate::view::{BucketView, DroppingView};
 use starling_api::buckets::BucketContents;
 use starling_config::BucketSettings;
-use starling_peer::messages::BucketCount;
+use starling_peer::messages::{BucketCensus, BucketCount};
 use starling_protocol::causality::Resolve;
 use starling_protocol::cluster::Features;
 use starling_types::{Bucket, Level, Limit};
@@ -61,13 +61,14 @@ impl Buckets {
         })
     }
 
-    /// The buckets that hold keys.
+    /// The buckets that hold keys or expired values.
     pub async fn census(&self) -> Result<BTreeMap<Bucket, BucketContents>, OperationError> {
         let layout = self.layout.serving()?;
         let mut all = count_keys(&self.peers, &layout).await?;
         all.extend(self.count_exact(&layout).await?);
-        let view = |(bucket, BucketCount { keys, bytes, is_estimated })| {
-            (bucket, BucketContents { keys, bytes, estimated: is_estimated })
+        let view = |(bucket, BucketCensus { live, expired_bytes })| {
+            let BucketCount { keys, bytes, is_estimated: estimated } = live;
+            (bucket, BucketContents { keys, bytes, expired_bytes, estimated })
         };
         Ok(all.into_iter().map(view).collect())
     }
@@ -76,7 +77,7 @@ impl Buckets {
     async fn count_exact(
         &self,
         layout: &Layout,
-    ) -> Result<Vec<(Bucket, BucketCount)>, OperationError> {
+    ) -> Result<Vec<(Bucket, BucketCensus)>, OperationError> {
         let exact: Vec<Bucket> =
             layout.state.features.exact_buckets().map(|(it, _)| it.clone()).collect();
         let mut counts = Vec::new();
@@ -88,7 +89,7 @@ impl Buckets {
                 let group = group.ok_or_else(|| OperationError::NotReady(silent.into()))?;
                 let count =
                     BucketCount { keys: group.keys, bytes: group.bytes, is_estimated: false };
-                counts.push((bucket.clone(), count));
+                counts.push((bucket.clone(), count.into()));
             }
         }
         Ok(counts)

@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::layout::Layout;
+use crate::layout::{Layout, Peer};
 use crate::peers::Peers;
-use starling_peer::messages::{Answer, BucketCount, Request};
+use starling_peer::messages::{Answer, BucketCensus, Request};
 use starling_protocol::operation::OperationError;
-use starling_types::{Bucket, CENSUS_SINCE, NodeId, ReplicationFactor, VnodeId};
+use starling_types::{Bucket, CENSUS_SINCE, FREEING_SINCE, NodeId, ReplicationFactor, VnodeId};
 
 /// How long a node may count.
 const COUNT_WITHIN: Duration = Duration::from_secs(30);
@@ -21,7 +21,7 @@ const COUNT_WITHIN: Duration = Duration::from_secs(30);
 pub(crate) async fn count_keys(
     peers: &Arc<Peers>,
     layout: &Layout,
-) -> Result<BTreeMap<Bucket, BucketCount>, OperationError> {
+) -> Result<BTreeMap<Bucket, BucketCensus>, OperationError> {
     let state = &layout.state;
     if state.features.level() < CENSUS_SINCE {
         return Err(OperationError::LevelTooLow("all buckets can be listed".into()));
@@ -29,17 +29,15 @@ pub(crate) async fn count_keys(
     let tables = ReplicationFactor::all().filter(|n| state.table(*n).is_some());
     let of = |table| state.partitions.iter().map(move |partition| VnodeId { table, partition });
     let mut left: Vec<VnodeId> = tables.flat_map(of).collect();
-    let (mut failed, mut all) = (BTreeSet::new(), BTreeMap::<Bucket, BucketCount>::new());
+    let (mut failed, mut all) = (BTreeSet::new(), BTreeMap::<Bucket, BucketCensus>::new());
     while !left.is_empty() {
         let shares = share_out(layout, std::mem::take(&mut left), &failed)?;
         let asked = shares.iter().map(|(id, vnodes)| async {
-            let (peer, request) = (layout.peer(id)?, Request::Census(vnodes.clone()));
-            let deadline = Instant::now() + COUNT_WITHIN;
-            peers.call_until_stop(&layout.stamp, peer, request, deadline).await.ok()
+            count_on(peers, layout, layout.peer(id)?, vnodes.clone()).await
         });
         let answers = join_all(asked).await;
         for ((id, vnodes), answer) in shares.into_iter().zip(answers) {
-            let Some(Answer::Census(counts)) = answer else {
+            let Some(counts) = answer else {
                 failed.insert(id);
                 left.extend(vnodes);
                 continue;
@@ -50,6 +48,28 @@ pub(crate) async fn count_keys(
         }
     }
     Ok(all)
+}
+
+/// Has one node count some vnodes. `None` if it fails.
+async fn count_on(
+    peers: &Arc<Peers>,
+    layout: &Layout,
+    peer: &Arc<Peer>,
+    vnodes: Vec<VnodeId>,
+) -> Option<Vec<(Bucket, BucketCensus)>> {
+    let request = if layout.state.features.level() >= FREEING_SINCE {
+        Request::CensusWithExpired(vnodes)
+    } else {
+        Request::Census(vnodes)
+    };
+    let deadline = Instant::now() + COUNT_WITHIN;
+    match peers.call_until_stop(&layout.stamp, peer, request, deadline).await.ok()? {
+        Answer::CensusWithExpired(counts) => Some(counts),
+        Answer::Census(counts) => {
+            Some(counts.into_iter().map(|(bucket, count)| (bucket, count.into())).collect())
+        }
+        _ => None,
+    }
 }
 
 /// Gives each vnode to its first replica that is up and has not failed. Sick replicas go last.

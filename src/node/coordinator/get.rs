@@ -293,6 +293,7 @@ impl Coordinator {
         reached: Reached,
     ) -> Result<GetAnswer, OperationError> {
         let freshness = self.conclude(layout, get, staleness, (record, time_ms));
+        let has_rivals = record.versions().len() > 1;
         let view =
             RecordView::of(record, self.layout.read_policy(layout, &get.path.bucket), time_ms);
         let (record, set) = (&*view.current, view.set());
@@ -330,6 +331,7 @@ impl Coordinator {
             left_out_bytes: None,
             expires_ms,
             modified,
+            has_rivals,
             siblings,
             set,
             context: ContextToken::seal(&cover, &get.path, key),

@@ -13,6 +13,7 @@ mod renewal;
 pub mod skipping;
 mod starts;
 pub mod states;
+mod trend;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::runtime::{Phase, Runtime};
@@ -27,6 +29,7 @@ use crate::runtime::{Phase, Runtime};
 use self::deleted_runs::{DeletedRuns, Written};
 use self::directory::Directory;
 use self::skipping::{Skipped, Skipping};
+use self::trend::Trend;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Refusal;
 use starling_storage::{
@@ -61,6 +64,7 @@ pub struct Disk {
     runtime: Arc<Runtime>,
     pub store: Arc<dyn Store>,
     condition: Mutex<Condition>,
+    trend: Mutex<Trend>,
     deleted_runs: Arc<DeletedRuns>,
     failed_batches: AtomicU64,
     /// The number of failed batches before the last fsync of [`Disk::settle_failures`].
@@ -75,6 +79,7 @@ impl Disk {
             runtime,
             store,
             condition,
+            trend: Mutex::default(),
             deleted_runs: Arc::default(),
             failed_batches: AtomicU64::new(0),
             settled_failures: AtomicU64::new(0),
@@ -94,6 +99,11 @@ impl Disk {
             Condition::Full | Condition::Exhausted => Some(Refusal::DiskFull),
             Condition::Failing(_) => Some(Refusal::NotServing),
         }
+    }
+
+    /// Whether the disk is full, will be soon, or would be if the node did not hurry to free space.
+    pub fn runs_full(&self) -> bool {
+        self.trend.lock().runs_full(Instant::now())
     }
 
     /// Describes the disk's failure, if any. A full disk is not a failure.
@@ -149,7 +159,8 @@ impl Disk {
 
     /// Computes checkpoints in the deleted records at the start of a range of `Space::Records`.
     pub async fn skip_deleted(&self, skipping: Skipping) -> Vec<Skipped> {
-        let read = |range, order, limit| self.store.walk(Space::Records, vec![range], order, limit);
+        let read =
+            |range, order, limit| self.store.walk(Space::Outlines, vec![range], order, limit);
         self.deleted_runs.skip(read, skipping).await
     }
 
@@ -236,6 +247,10 @@ impl Recurring for Watch {
 
     async fn round(&mut self, _report: &Report) -> RoundOutcome {
         self.0.check();
+        if let Ok(free_bytes) = self.0.store.free_bytes() {
+            let room_bytes = free_bytes.saturating_sub(self.0.least_free_bytes());
+            self.0.trend.lock().note(room_bytes, Instant::now());
+        }
         match &*self.0.condition.lock() {
             Condition::Fine => RoundOutcome::Done,
             Condition::Full | Condition::Exhausted => {

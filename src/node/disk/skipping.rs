@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::deleted_runs::{DeletedRuns, Moment, Run};
-use starling_protocol::causality::{Liveness, Resolve, decode_with_digest};
+use starling_protocol::causality::{Liveness, Outline, Resolve};
 use starling_protocol::listing::ListSteps;
 use starling_protocol::merkle::entry_hash;
 use starling_storage::schema::path_of_record_key;
@@ -88,7 +88,7 @@ impl DeletedRuns {
     /// Computes checkpoints in the deleted records at the start of a range. The last checkpoint is just before the
     /// first live record, unless there are too many records for one response.
     ///
-    /// `read_page` reads from `Space::Records`.
+    /// `read_page` reads from `Space::Outlines`.
     pub async fn skip<'a>(
         &self,
         read_page: impl Fn(KeyRange, Order, ScanLimit) -> BoxFuture<'a, Result<Page, ReadError>>,
@@ -141,7 +141,9 @@ impl Sweep<'_> {
         let Skipping { order, steps, now_ms, .. } = self.skipping;
         self.run.since.get_or_insert(since);
         for (key, stored) in entries {
-            let Ok((record, digest)) = decode_with_digest(&stored) else { return Then::End };
+            let Ok((Outline { record, .. }, digest)) = Outline::decode(&stored) else {
+                return Then::End;
+            };
             // Replicas turn records into husks at different times, so lists treat a husk as absent.
             if record.is_husk() {
                 continue;

@@ -578,6 +578,7 @@ impl BucketCall<'_> {
             siblings: shown.sibling_count(),
             shown,
             left_out_bytes: None,
+            has_rivals: false,
             expires_ms: expiry(&head),
             modified: dated.map(|head| head.modified(self.exact.runtime.shared_ms())),
             set: head.etag(self.group),

@@ -24,11 +24,15 @@ use starling_peer::messages::{
     Bundle, Carried, ExtendedMint, ForwardedWrite, KeyAnswer, KeyAsk, KeyReply, KeyRequest, Mint,
     Minted, Part, Refusal, Reply,
 };
-use starling_protocol::causality::{DecodeError, Record, Summary};
+use starling_protocol::causality::{BodyLengths, DecodeError, Outline, Summary};
+use starling_storage::Space;
 use starling_types::{FEWER_TRIPS_SINCE, KeyPath, NodeId, PurgeNumber, RequestId};
 
 /// The approximate limit for the records in the response to a bundle.
 const MAX_RECORD_BYTES: usize = 1 << 20;
+
+/// The outline of a record up to this size keeps its bodies. That saves a conditional GET its second read.
+const OUTLINE_WITH_BODIES_BYTES: usize = 4 << 10;
 
 /// The timeout of the local read that accompanies a turn, in case the disk hangs.
 const READ_TIMEOUT: Duration = Duration::from_millis(100);
@@ -137,7 +141,9 @@ impl Node {
             bytes += length;
             bytes <= MAX_RECORD_BYTES
         };
-        let places = turns.iter().map(|(_, place)| place).chain(reads.iter().map(|(_, it)| &it.0));
+        let of_turns = turns.iter().map(|(_, place)| (Space::Outlines, place));
+        let places =
+            of_turns.chain(reads.iter().map(|(_, (place, part))| (space_of(*part), place)));
         let reading = self.replica.read_many(&terms.at, places, patience, answer);
         let cold = if turns.is_empty() {
             reading.await
@@ -185,7 +191,7 @@ impl Node {
         };
         loop {
             share.begin();
-            match self.replica.read(&terms.at, place, decode).await? {
+            match self.replica.read(&terms.at, space_of(part), place, decode).await? {
                 (Some(KeyAnswer::Record(Some(record), _)), purge) => {
                     if share.has_room(room, record.len()) {
                         return Ok(KeyAnswer::Record(Some(record), purge));
@@ -338,7 +344,7 @@ fn add<T>(of_kind: &mut OfKind<T>, (at, count): (usize, usize), asked: T) {
 }
 
 fn summary_of(stored: Option<Bytes>) -> Result<Summary, DecodeError> {
-    stored.map_or_else(|| Ok(Summary::absent()), |stored| Summary::from_stored_bytes(&stored))
+    stored.map_or_else(|| Ok(Summary::absent()), |stored| Outline::decode_summary(&stored))
 }
 
 /// The response with a part of a stored record. A whole record is passed on unchecked.
@@ -351,14 +357,24 @@ fn part_of(
         Part::Record => KeyAnswer::Record(stored, purge),
         Part::Heads => KeyAnswer::Heads(heads_of(&summary_of(stored)?)),
         Part::Digest => KeyAnswer::Digest(comparable_digest(&summary_of(stored)?)),
-        Part::Outline => {
-            let outline = |record: Record| {
-                let (bare, lengths) = record.without_bodies();
-                (bare.to_stored_bytes(), lengths)
-            };
-            KeyAnswer::Outline(stored.map(Record::from_stored_bytes).transpose()?.map(outline))
-        }
+        Part::Outline => KeyAnswer::Outline(stored.as_ref().map(outline_to_send).transpose()?),
     })
+}
+
+fn outline_to_send(stored: &Bytes) -> Result<(Bytes, BodyLengths), DecodeError> {
+    let (mut outline, _) = Outline::decode(stored)?;
+    if stored.len() > OUTLINE_WITH_BODIES_BYTES {
+        outline = outline.bare();
+    }
+    Ok((outline.record.to_stored_bytes(), outline.lengths))
+}
+
+/// The space from which a part of a record is read.
+const fn space_of(part: Part) -> Space {
+    match part {
+        Part::Record => Space::Records,
+        Part::Outline | Part::Heads | Part::Digest => Space::Outlines,
+    }
 }
 
 fn minted(mut outcome: WriteOutcome) -> KeyAnswer {

@@ -377,6 +377,9 @@ impl Node {
             | Request::SameRoots(_)) => self.transfer.source.answer_receiver(receiver).await,
             Request::UsedNames(from) => self.replica.answer_used_names(at, from).await,
             Request::Census(vnodes) => self.replica.answer_census(at, vnodes, deadline).await,
+            Request::CensusWithExpired(vnodes) => {
+                self.replica.census(at, vnodes, deadline).await.map(Answer::CensusWithExpired)
+            }
             exchange => self.repair.answer_exchange(at, exchange, from, deadline).await,
         }
     }

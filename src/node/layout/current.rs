@@ -18,8 +18,8 @@ use starling_protocol::merkle::Shape;
 use starling_protocol::operation::OperationError;
 use starling_protocol::view::ReadPolicy;
 use starling_types::{
-    Bucket, ClusterId, FeatureLevel, KeyPath, Level, ReplicationFactor, SESSIONS_SINCE, Ttl,
-    VnodeId,
+    Bucket, ClusterId, FREEING_SINCE, FeatureLevel, KeyPath, Level, ReplicationFactor,
+    SESSIONS_SINCE, Ttl, VnodeId,
 };
 
 /// How long a reader of a bucket's changes may be away without missing a deletion.
@@ -209,6 +209,15 @@ impl CurrentLayout {
             grace = grace.max(Duration::from_millis(REMEMBERED_MS));
         }
         u64::try_from(grace.as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Whether a bucket's expired values give up their bytes before their keys are purged. A document keeps them,
+    /// because its state has the receipts, and is joined with those of concurrent writes.
+    pub fn frees_expired(&self, bucket: &Bucket) -> bool {
+        self.get().is_some_and(|layout| {
+            let features = &layout.state.features;
+            features.level() >= FREEING_SINCE && !features.has_documents(bucket)
+        })
     }
 
     /// Whether a bucket has other sites.

@@ -1,4 +1,5 @@
-//! The sites that can read the ranks of yielding writes and of touches. A feature level never falls, so none leaves this set.
+//! The sites at feature level 5, which can read the ranks of yielding writes and of touches, and merge freed values. A
+//! feature level never falls, so none leaves this set.
 //!
 //! The set is stored, because a node may restart while a site is cut off.
 

@@ -396,6 +396,7 @@ impl Overview {
             alarms: raised.map(|(id, status)| (id.clone(), status.alarms.clone())).collect(),
             files: look.files(),
             full: look.those(is_full),
+            expired: look.statuses().filter_map(|(_, it)| it.expired.clone()).max_by_key(|it| it.1),
             failing: look.those(|status| status.refuses_writes.is_some() && !is_full(status)),
             change: look.change(),
             filling: look.filling(),

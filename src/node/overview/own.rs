@@ -105,6 +105,7 @@ impl Overview {
             builds: self.buckets.own_builds(layout),
             files: Vec::new(),
             symptom: *self.runtime.symptom.lock(),
+            expired: self.replica.most_expired(),
         }
     }
 

@@ -146,7 +146,7 @@ impl Doubts {
                     self.mark_shared(&layout, of_it.collect()).await?
                 }
                 Space::Hints => self.check_hints(&layout, doubt).await?,
-                Space::Meta | Space::Trees | Space::Deletes | Space::Values => {}
+                Space::Meta | Space::Trees | Space::Deletes | Space::Values | Space::Outlines => {}
                 Space::Changes => self.replica.empty_feeds().await?,
                 Space::Index => self.replica.empty_indexes().await?,
                 // The Raft members of exact buckets handle this damage themselves.

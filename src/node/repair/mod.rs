@@ -1,9 +1,10 @@
 //! Keeps replicas equal: compares them (`exchange`, `answers`), purges keys that all of them have deleted (`purge`),
-//! and looks for damage (`scrub`, and `doubts` at startup).
+//! frees the bytes of expired values (`expired`), and looks for damage (`scrub`, and `doubts` at startup).
 
 mod answers;
 mod doubts;
 mod exchange;
+mod expired;
 mod indexed;
 mod narrowing;
 mod parcel;
@@ -18,6 +19,8 @@ mod turns;
 
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
 use crate::disk::Disk;
 use crate::layout::CurrentLayout;
 use crate::links::Links;
@@ -30,6 +33,7 @@ use crate::runtime::Runtime;
 
 pub use self::doubts::Doubts;
 use self::exchange::Comparing;
+use self::expired::Freeing;
 pub use self::progress::REPAIR_TASK;
 use self::proofs::Proofs;
 use self::purge::Purging;
@@ -46,6 +50,7 @@ pub struct Repair {
     reach: Reach,
     links: Arc<Links>,
     turns: Turns,
+    started: Instant,
     /// How far this node's replicas agree with others.
     pub proofs: Proofs,
 }
@@ -57,6 +62,7 @@ impl Repair {
             proofs: Proofs::new(&runtime, &layout, &replica.uncompared),
             disposal: Disposal::new(&replica),
             turns: Turns::new(runtime.settings.repair.max_bytes_per_second),
+            started: Instant::now(),
             runtime,
             layout,
             disk,
@@ -72,5 +78,6 @@ impl Repair {
         self.runtime.run(Comparing::new(self));
         self.runtime.run(Scrubbing::new(self));
         self.runtime.run(Purging(Arc::clone(self)));
+        self.runtime.run(Freeing(Arc::clone(self)));
     }
 }

@@ -18,7 +18,8 @@
 //! In a shared bucket, the other sites are asked before the strip and before the fence (`purge_sites.rs`).
 //!
 //! An expired value is purged like a tombstone. The grace period counts from its expiry, or from the record's last
-//! local update if that is later.
+//! local update if that is later. A receipt or a change feed puts the purge off for a day, so `expired.rs` frees the
+//! value's bytes earlier.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +47,7 @@ use starling_types::{KeyPath, PurgeNumber, VnodeId};
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How many keys of a vnode are purged in one round.
-const KEYS_AT_ONCE: usize = 2_048;
+pub(super) const KEYS_AT_ONCE: usize = 2_048;
 
 /// How many records are updated in one batch. Client requests for these keys wait for the batch.
 pub(super) const CHANGES_AT_ONCE: usize = 64;
@@ -58,10 +59,10 @@ const KEYS_OF_ORDER: usize = 256;
 const BIDS: u32 = 3;
 
 /// The longest time between two searches for keys to purge.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+pub(super) const LOOK_EVERY: Duration = Duration::from_secs(60);
 
 /// The page size for scanning deleted keys.
-const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
+pub(super) const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 
 /// The keys of one vnode that may be ready to purge.
 #[derive(Debug, Default)]
@@ -81,7 +82,7 @@ impl Candidates {
 
 /// Why a round ended early.
 #[derive(Debug, thiserror::Error)]
-enum Stop {
+pub(super) enum Stop {
     #[error("a node is down")]
     SomebodyIsDown,
     #[error("nothing is left to purge")]
@@ -209,7 +210,7 @@ impl Repair {
                 continue;
             }
             match deleted.kind {
-                DeletedKind::Tombstones | DeletedKind::Dated
+                DeletedKind::Tombstones | DeletedKind::Dated | DeletedKind::DatedByExpiry
                     if age_ms >= self.layout.grace_ms(&path.bucket) + patience_ms =>
                 {
                     found.tombstones.push((path, deleted.digest));
@@ -263,12 +264,12 @@ impl Repair {
 }
 
 /// One attempt to purge keys of one vnode.
-struct Round<'a> {
-    repair: &'a Arc<Repair>,
-    layout: &'a Layout,
-    set: &'a ReplicaSet,
-    vnode: VnodeId,
-    pace: &'a mut Pace,
+pub(super) struct Round<'a> {
+    pub repair: &'a Arc<Repair>,
+    pub layout: &'a Layout,
+    pub set: &'a ReplicaSet,
+    pub vnode: VnodeId,
+    pub pace: &'a mut Pace,
 }
 
 impl Round<'_> {
@@ -323,16 +324,21 @@ impl Round<'_> {
     }
 
     /// Sends an order to every replica. Returns the keys for which all succeeded.
-    async fn agreed(
+    pub(super) async fn agreed<K: Clone>(
         &mut self,
-        order: impl Fn(Vec<PurgeKey>) -> PurgeOrder,
-        keys: Vec<PurgeKey>,
-    ) -> Result<Vec<PurgeKey>, Stop> {
-        let needs_proof = !self.repair.runtime.instruments.has(PlantedBug::PurgeWithoutProof);
+        order: impl Fn(Vec<K>) -> PurgeOrder,
+        keys: Vec<K>,
+    ) -> Result<Vec<K>, Stop> {
+        let has = |bug| self.repair.runtime.instruments.has(bug);
         let mut all_agreed = Vec::with_capacity(keys.len());
         for keys in keys.chunks(KEYS_OF_ORDER) {
             let mut agreed = vec![true; keys.len()];
-            let answers = self.all(self.replicas(), order(keys.to_vec())).await?;
+            let order = order(keys.to_vec());
+            let needs_proof = match order {
+                PurgeOrder::ConfirmExpired { .. } => !has(PlantedBug::FreedByOneClock),
+                _ => !has(PlantedBug::PurgeWithoutProof),
+            };
+            let answers = self.all(self.replicas(), order).await?;
             for (replica, answer) in self.set.indices().zip(answers) {
                 if !needs_proof && self.set.local != Some(replica) {
                     continue;

@@ -1,4 +1,5 @@
-//! Asks the other sites of a shared bucket for permission before two steps of a purge (correctness, section 19).
+//! Asks the other sites of a shared bucket for permission before two steps of a purge, and before an expired value is
+//! freed (correctness, section 19).
 
 use std::collections::BTreeMap;
 
@@ -19,6 +20,9 @@ pub(super) enum NextStep {
     /// Every replica at the other sites has to hold exactly this husk, or nothing. A site that still has the tombstone
     /// can strip it only while this site keeps the husk.
     Fence,
+    /// Every replica at the other sites has to hold exactly this record, with values that have expired by its clock, or
+    /// the record without these values.
+    FreeExpired,
 }
 
 impl Repair {
@@ -72,16 +76,16 @@ impl Repair {
         step: NextStep,
         (path, digest): &PurgeKey,
     ) -> ExpectedRecord {
+        // If the record has changed meanwhile, its next digest can't be computed. Then accept only the original one.
+        let after = async |step: fn(&Record) -> Record| {
+            let outline = self.replica.outline(&Place::new(vnode, path.clone())).await;
+            let record = outline.map(|it| it.record).filter(|record| record.digest() == *digest);
+            record.map_or(*digest, |record| step(&record).digest())
+        };
         let after = match step {
             NextStep::Fence => Record::absent().digest(),
-            NextStep::Strip => {
-                let record = self.replica.inspect(&Place::new(vnode, path.clone())).await;
-                // If the record has changed meanwhile, its husk's digest can't be computed. Then accept only the
-                // original digest.
-                record
-                    .filter(|record| record.digest() == *digest)
-                    .map_or(*digest, |record| record.husk().digest())
-            }
+            NextStep::Strip => after(Record::husk).await,
+            NextStep::FreeExpired => after(Record::freed).await,
         };
         ExpectedRecord {
             key64: Base64Key(path.key.clone()),

@@ -20,6 +20,22 @@ use starling_protocol::cluster::StateStamp;
 use starling_storage::Space;
 use starling_types::{KeyPath, LARGE_NODES_SINCE, VnodeId};
 
+/// An edit reads the whole record, and keeps its key locked until the batch ends.
+const BYTES_AT_ONCE: u64 = 8 << 20;
+
+/// The result of an edit, without the record.
+pub(super) struct Edited {
+    before: TreeEntry,
+    pub after: TreeEntry,
+    health: Health,
+}
+
+impl From<Changed> for Edited {
+    fn from(Changed { before, after, health, .. }: Changed) -> Self {
+        Self { before, after, health }
+    }
+}
+
 /// Reduces a record to its context, if it holds exactly these tombstones and expired values.
 struct StripTombstones {
     digest: u64,
@@ -39,7 +55,7 @@ impl Edit for StripTombstones {
 fn may_go(tree_entry: TreeEntry, digest: u64) -> Option<u64> {
     match tree_entry {
         TreeEntry::Tombstones(held) if held == digest => Some(0),
-        TreeEntry::Dated(held, from_ms) if held == digest => Some(from_ms),
+        TreeEntry::Dated(held, dates) if held == digest => Some(dates.from_ms),
         _ => None,
     }
 }
@@ -129,6 +145,10 @@ impl Repair {
                 confirmed
             }
             PurgeOrder::Holds(expected) => self.holds(at, vnode, &expected).await?,
+            PurgeOrder::ConfirmExpired { keys, is_urgent } => {
+                self.confirm_expired(layout, vnode, &keys, is_urgent).await
+            }
+            PurgeOrder::FreeExpired(keys) => self.free_expired(at, vnode, &keys).await,
             PurgeOrder::Strip(keys) => self.strip(at, vnode, &keys).await,
             PurgeOrder::Check(keys) => {
                 let held = self.idle(at, vnode, &keys).await;
@@ -170,24 +190,43 @@ impl Repair {
     }
 
     /// Edits each key's record, in batches. Returns the result of each edit that is now durable.
-    async fn edit_each<'a, E: Edit<Refused = Refusal>>(
+    pub(super) async fn edit_each<'a, E: Edit<Refused = Refusal>>(
         self: &Arc<Self>,
         at: &StateStamp,
         vnode: VnodeId,
         keys: &'a [PurgeKey],
         edit: impl Fn(&'a PurgeKey) -> E,
-    ) -> Vec<Option<Changed>> {
+    ) -> Vec<Option<Edited>> {
         let mut all = Vec::with_capacity(keys.len());
         for keys in keys.chunks(CHANGES_AT_ONCE) {
             let edits = keys.iter().map(|key| (Place::new(vnode, key.0.clone()), edit(key)));
             let edits: Vec<(Place, E)> = edits.collect();
             // Read from disk before the locks are taken, so that clients don't wait for it.
             warm_with_rows(&self.replica, edits.iter().map(|(place, _)| place)).await;
-            let (changed, done) = self.replica.change_all(edits, &ChangeOptions::at(*at)).await;
-            let is_durable = done.await.is_ok();
-            all.extend(changed.into_iter().map(|changed| changed.ok().filter(|_| is_durable)));
+            for edits in self.split_by_size(edits).await {
+                let (changed, done) = self.replica.change_all(edits, &ChangeOptions::at(*at)).await;
+                let is_durable = done.await.is_ok();
+                let changed = changed.into_iter().map(|it| it.ok().filter(|_| is_durable));
+                all.extend(changed.map(|changed| changed.map(Edited::from)));
+            }
         }
         all
+    }
+
+    /// Splits edits into batches whose values take about [`BYTES_AT_ONCE`] at most.
+    async fn split_by_size<E>(&self, edits: Vec<(Place, E)>) -> Vec<Vec<(Place, E)>> {
+        let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for (place, edit) in edits {
+            if bytes >= BYTES_AT_ONCE {
+                batches.push(std::mem::take(&mut batch));
+                bytes = 0;
+            }
+            let outline = self.replica.outline(&place).await.unwrap_or_default();
+            bytes += outline.body_bytes(outline.record.versions());
+            batch.push((place, edit));
+        }
+        batches.push(batch);
+        batches
     }
 
     /// The tree entries of keys whose records are sound and not being sent to other replicas.
@@ -200,7 +239,7 @@ impl Repair {
         let looked = self.edit_each(at, vnode, keys, |_| Look).await;
         // A write counts as being sent before it unlocks its key, so this misses no send of the records just seen.
         let sending = self.replica.sending.among(keys.iter().map(|(path, _)| path));
-        let entry = |((path, _), looked): (&PurgeKey, Option<Changed>)| {
+        let entry = |((path, _), looked): (&PurgeKey, Option<Edited>)| {
             Some(looked.filter(|it| it.health == Health::Sound && !sending.contains(path))?.before)
         };
         keys.iter().zip(looked).map(entry).collect()
@@ -245,7 +284,19 @@ impl Repair {
             expected.iter().map(|(path, [digest, _])| (path.clone(), *digest)).collect();
         let held = self.idle(at, vnode, &keys).await;
         self.disk.store.sync().await.map_err(|_| Refusal::StoreFailed)?;
-        let is_one_of = |held, digests: &[u64; 2]| match held {
+        let mut confirmed = Vec::with_capacity(expected.len());
+        for (held, (path, digests)) in held.into_iter().zip(expected) {
+            confirmed.push(match held {
+                Some(held) => self.is_one_of(&Place::new(vnode, path.clone()), held, digests).await,
+                None => false,
+            });
+        }
+        Ok(confirmed)
+    }
+
+    /// Whether a record is the one before another site's next step, or the one after it.
+    async fn is_one_of(&self, place: &Place, held: TreeEntry, digests: &[u64; 2]) -> bool {
+        match held {
             TreeEntry::Absent => {
                 digests.contains(&Record::absent().digest())
                     || self.runtime.instruments.has(PlantedBug::AbsentConfirms)
@@ -253,18 +304,15 @@ impl Repair {
             // After a rollback, two sites can have different husks. Neither is ever sent, so any husk is as good as none.
             TreeEntry::Husk(_) if digests.contains(&Record::absent().digest()) => true,
             // Don't confirm a value that has not expired here. The other site's clock may be ahead, and that site's
-            // husk would remove the value early.
-            TreeEntry::Dated(_, from_ms) if from_ms > self.runtime.shared_ms() => false,
+            // husk would remove the value early. Only the bytes of expired values may go before the purge is due.
+            TreeEntry::Dated(_, dates) if dates.from_ms > self.runtime.shared_ms() => {
+                self.allows_freeing(place, digests).await
+            }
             TreeEntry::Live(digest)
             | TreeEntry::Dated(digest, _)
             | TreeEntry::Tombstones(digest)
             | TreeEntry::Husk(digest) => digests.contains(&digest),
-        };
-        Ok(held
-            .into_iter()
-            .zip(expected)
-            .map(|(held, (_, digests))| held.is_some_and(|held| is_one_of(held, digests)))
-            .collect())
+        }
     }
 
     /// Whether the tree entry matches the digest, and the record has been deleted for long enough.

@@ -1,13 +1,16 @@
 //! Counts the keys of each bucket in some of this node's vnodes. Large buckets are sampled.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::layout::Layout;
 use crate::replica::Replica;
-use starling_peer::messages::{Answer, BucketCount, Refusal, Reply};
-use starling_protocol::causality::{Liveness, Record};
+use starling_peer::messages::{Answer, BucketCensus, BucketCount, Refusal, Reply};
+use starling_protocol::causality::{Liveness, Outline, Resolve};
 use starling_protocol::cluster::StateStamp;
 use starling_storage::schema::{bucket_range, parse_record_key, vnode_range};
 use starling_storage::{ScanLimit, Space};
@@ -15,14 +18,23 @@ use starling_types::{Bucket, VnodeId};
 
 const PAGE: ScanLimit = ScanLimit { entries: 256, bytes: 256 << 10 };
 
-/// The sample size per bucket. Once a node has counted this many keys or bytes, it stops counting the bucket's keys. It
-/// counts the remaining vnodes that contain the bucket instead, and extrapolates the totals.
-const ENOUGH: BucketCount = BucketCount { keys: 20_000, bytes: 32 << 20, is_estimated: false };
+/// The sample size per bucket. Once a node has read this many records with values, or bytes of them, it stops counting
+/// the bucket's keys. It counts the remaining vnodes that contain the bucket instead, and extrapolates the totals.
+const ENOUGH_RECORDS: u64 = 20_000;
+const ENOUGH_BYTES: u64 = 32 << 20;
+
+/// How often a node with a full disk counts its expired values, and how long that may take.
+const COUNT_EXPIRED_EVERY: Duration = Duration::from_secs(30);
+
+/// The last count of a node with a full disk: its time, and the bucket with the most expired bytes.
+pub(super) type MostExpired = Mutex<Option<(Instant, Option<(Bucket, u64)>)>>;
 
 /// A node's running count for one bucket.
 #[derive(Debug, Default)]
 struct BucketSample {
-    count: BucketCount,
+    count: BucketCensus,
+    read_records: u64,
+    read_bytes: u64,
     counted_vnodes: u64,
     skipped_vnodes: u64,
 }
@@ -31,28 +43,56 @@ impl BucketSample {
     /// Counts one more vnode that contains the bucket. Returns whether the bucket's keys in that vnode should be
     /// counted.
     fn enter_vnode(&mut self) -> bool {
-        let is_counted = self.count.keys < ENOUGH.keys && self.count.bytes < ENOUGH.bytes;
+        let is_counted = self.read_records < ENOUGH_RECORDS && self.read_bytes < ENOUGH_BYTES;
         *if is_counted { &mut self.counted_vnodes } else { &mut self.skipped_vnodes } += 1;
         is_counted
     }
 
-    fn total(&self) -> BucketCount {
+    fn add(&mut self, stored: &Bytes, policy: Resolve, now_ms: u64) {
+        let Ok((outline, _)) = Outline::decode(stored) else { return };
+        let (shown, expired_bytes) = (outline.record.at(now_ms), outline.expired_bytes(now_ms));
+        let is_live = shown.shows_value(policy);
+        if is_live {
+            self.count.live.keys += 1;
+            self.count.live.bytes += outline.body_bytes(shown.versions());
+        }
+        if is_live || expired_bytes > 0 {
+            self.count.expired_bytes += expired_bytes;
+            self.read_records += 1;
+            self.read_bytes += stored.len() as u64;
+        }
+    }
+
+    fn total(&self) -> BucketCensus {
         let vnodes = self.counted_vnodes + self.skipped_vnodes;
         let scaled = |count: u64| count.saturating_mul(vnodes) / self.counted_vnodes.max(1);
-        let BucketCount { keys, bytes, .. } = self.count;
+        let BucketCensus { live: BucketCount { keys, bytes, .. }, expired_bytes } = self.count;
         let is_estimated = self.skipped_vnodes > 0;
-        BucketCount { keys: scaled(keys), bytes: scaled(bytes), is_estimated }
+        let live = BucketCount { keys: scaled(keys), bytes: scaled(bytes), is_estimated };
+        BucketCensus { live, expired_bytes: scaled(expired_bytes) }
     }
 }
 
 impl Replica {
-    /// Counts the keys in some of this node's vnodes.
+    /// Like [`Self::census`], for a node that knows nothing of expired bytes.
     pub async fn answer_census(
         &self,
         at: &StateStamp,
         vnodes: Vec<VnodeId>,
         deadline: Instant,
     ) -> Reply {
+        let counts = self.census(at, vnodes, deadline).await?.into_iter();
+        let live = counts.map(|(bucket, count)| (bucket, count.live));
+        Ok(Answer::Census(live.filter(|(_, count)| count.keys > 0).collect()))
+    }
+
+    /// Counts the keys and the expired bytes in some of this node's vnodes.
+    pub async fn census(
+        &self,
+        at: &StateStamp,
+        vnodes: Vec<VnodeId>,
+        deadline: Instant,
+    ) -> Result<Vec<(Bucket, BucketCensus)>, Refusal> {
         let layout = self.layout.serving_at(at)?;
         let mut samples = BTreeMap::new();
         for vnode in vnodes {
@@ -62,7 +102,35 @@ impl Replica {
             self.count_vnode(&layout, vnode, &mut samples, deadline).await?;
         }
         let totals = samples.into_iter().map(|(bucket, sample)| (bucket, sample.total()));
-        Ok(Answer::Census(totals.filter(|(_, count)| count.keys > 0).collect()))
+        Ok(totals.filter(|(_, count)| count.live.keys > 0 || count.expired_bytes > 0).collect())
+    }
+
+    /// The bucket whose expired values take the most space, and their size. Known only while the disk is full.
+    pub fn most_expired(&self) -> Option<(Bucket, u64)> {
+        self.most_expired.lock().as_ref()?.1.clone()
+    }
+
+    /// Keeps [`Self::most_expired`] up to date.
+    pub async fn count_expired_if_full(&self) {
+        let is_full = self.disk.refusal() == Some(Refusal::DiskFull);
+        let Some(layout) = self.layout.get().filter(|_| is_full) else {
+            *self.most_expired.lock() = None;
+            return;
+        };
+        if self
+            .most_expired
+            .lock()
+            .as_ref()
+            .is_some_and(|(at, _)| at.elapsed() < COUNT_EXPIRED_EVERY)
+        {
+            return;
+        }
+        let mut vnodes = layout.own_vnodes();
+        vnodes.retain(|vnode| !self.vnodes.is_incomplete(*vnode));
+        let counts = self.census(&layout.stamp, vnodes, Instant::now() + COUNT_EXPIRED_EVERY).await;
+        let expired = counts.into_iter().flatten().map(|(bucket, it)| (bucket, it.expired_bytes));
+        let most = expired.filter(|(_, bytes)| *bytes > 0).max_by_key(|(_, bytes)| *bytes);
+        *self.most_expired.lock() = Some((Instant::now(), most));
     }
 
     async fn count_vnode(
@@ -72,7 +140,7 @@ impl Replica {
         samples: &mut BTreeMap<Bucket, BucketSample>,
         deadline: Instant,
     ) -> Result<(), Refusal> {
-        let mut cursor = self.disk.store.cursor(Space::Records, vnode_range(vnode));
+        let mut cursor = self.disk.store.cursor(Space::Outlines, vnode_range(vnode));
         // The bucket of the last record, and whether its keys are counted.
         let mut last: Option<(Bucket, bool)> = None;
         while Instant::now() < deadline {
@@ -87,13 +155,9 @@ impl Replica {
                     let is_present = layout.state.factor_of(&path.bucket) == vnode.table;
                     last = Some((path.bucket.clone(), is_present && sample.enter_vnode()));
                 }
-                if let (Some((_, true)), Ok(record)) = (&last, Record::from_stored_bytes(stored)) {
-                    let record = record.at(now_ms);
-                    if record.shows_value(self.layout.bucket_settings(layout, &path.bucket).resolve)
-                    {
-                        sample.count.keys += 1;
-                        sample.count.bytes += record.value_bytes() as u64;
-                    }
+                if let Some((_, true)) = &last {
+                    let policy = self.layout.bucket_settings(layout, &path.bucket).resolve;
+                    sample.add(&stored, policy, now_ms);
                 }
             }
             if cursor.is_done() {

@@ -333,7 +333,7 @@ impl Replica {
         }
         let cached =
             cached.unwrap_or_else(|| self.disk.store.get_cached(Space::Records, place.key()));
-        let loading = pin!(self.load_after(cached, place, |bytes| decoded(&bytes)));
+        let loading = pin!(self.load_after(Space::Records, cached, place, |bytes| decoded(&bytes)));
         let mut stored = match terms.in_generation(loading).await? {
             Ok(found) => self.sound(place, found.unwrap_or_default()),
             Err(Unreadable::Failed) => return Err(Refusal::StoreFailed),
@@ -485,6 +485,10 @@ impl Replica {
             self.trees.change(changes.iter().map(|it| (&it.place, it.change)));
             for Queued { place, ends_quarantine, size, .. } in changes {
                 self.sizes.change(place, size);
+                let (before_bytes, after_bytes) = (size.before.total(), size.after.total());
+                if after_bytes < before_bytes / 2 {
+                    self.disk.store.note_shrunk(before_bytes, after_bytes);
+                }
                 if *ends_quarantine {
                     self.quarantine.forget_key(place);
                 }

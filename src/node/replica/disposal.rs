@@ -9,11 +9,11 @@ use crate::replica::Replica;
 use crate::replica::edit::{ChangeOptions, Edit, Next, Stored};
 use crate::replica::holds::HELD;
 use crate::replica::reading::warm_with_rows;
-use crate::replica::tree_entry::leaf_of;
+use crate::replica::tree_entry::{TreeEntry, leaf_of};
 use crate::replica::vnodes::Retirement;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Refusal;
-use starling_protocol::causality::{Liveness, Summary};
+use starling_protocol::causality::Outline;
 use starling_protocol::merkle::Shape;
 use starling_storage::ScanLimit;
 use starling_storage::schema::{
@@ -117,16 +117,16 @@ impl Disposal {
     ) -> Result<bool, ReadError> {
         let (mut has_emptied, mut has_damaged) = (false, false);
         let mut cursor =
-            self.replica.disk.store.cursor(Space::Records, bucket_range(vnode, bucket));
+            self.replica.disk.store.cursor(Space::Outlines, bucket_range(vnode, bucket));
         while let Some(entries) = cursor.next_page(LEFT_OVER).await? {
             for (key, stored) in &entries {
                 let Ok((_, path)) = parse_record_key(key) else { continue };
                 let leaf = leaf_of(Shape::of(partitions), &path);
-                let record = Summary::from_stored_bytes(stored).ok();
+                let record = Outline::decode_summary(stored).ok();
                 has_damaged |= record.is_none();
-                let from_ms = record.and_then(|record| record.may_go_from());
-                if let Some(from_ms) = from_ms.filter(|from_ms| *from_ms > 0) {
-                    batch.delete(Space::Deletes, dated_key(from_ms, key));
+                if let Some(TreeEntry::Dated(_, dates)) = record.as_ref().map(TreeEntry::of) {
+                    batch.delete(Space::Deletes, dated_key(dates.from_ms, key));
+                    batch.delete(Space::Deletes, dated_key(dates.expiry_ms, key));
                 }
                 batch.delete(Space::Records, key.clone());
                 batch.delete(Space::Deletes, key.clone());
@@ -231,7 +231,7 @@ impl Disposal {
             .replica
             .disk
             .store
-            .scan(Space::Records, vnode_range(vnode), ScanLimit::ONE)
+            .scan(Space::Outlines, vnode_range(vnode), ScanLimit::ONE)
             .await?;
         Ok(!page.entries.is_empty())
     }

@@ -12,7 +12,7 @@ use crate::replica::holdings::{PAGE, resumed};
 use crate::replica::holds::HELD;
 use crate::replica::{Disposal, Replica};
 use crate::runtime::instruments::PlantedBug;
-use starling_protocol::causality::Summary;
+use starling_protocol::causality::Outline;
 use starling_protocol::cluster::ClusterState;
 use starling_storage::schema::{bucket_range, parse_record_key};
 use starling_storage::{Batch, CommitError, KeyRange, ScanLimit, Space};
@@ -23,6 +23,9 @@ const REMOVED_TOGETHER: usize = 256;
 
 /// The sweep passes this many entries of the store in the time in which one record is removed by its key.
 const SWEPT_FOR_EACH_REMOVED: u64 = 200;
+
+/// How many of the last drops a start checks for space that is still to be freed.
+const DROPS_FREED_AT_START: u64 = 16;
 
 impl Replica {
     /// The number of the last drop that this directory has carried out.
@@ -69,7 +72,8 @@ impl Replica {
         bucket: &Bucket,
         progress: impl Fn(usize, usize),
     ) -> anyhow::Result<()> {
-        let mut left = self.ranges_of(bucket).await?;
+        let ranges = self.ranges_of(bucket).await?;
+        let mut left = ranges.clone();
         let (all, mut removed) = (left.len(), 0);
         let limit = ScanLimit { bytes: self.runtime.instruments.page_bytes(PAGE.bytes), ..PAGE };
         while !left.is_empty() {
@@ -79,16 +83,41 @@ impl Replica {
                 self.remove_ranges(layout, bucket, left).await?;
                 break;
             }
-            let page =
-                self.disk.store.walk(Space::Records, left.clone(), Order::Ascending, limit).await?;
+            let page = self
+                .disk
+                .store
+                .walk(Space::Outlines, left.clone(), Order::Ascending, limit)
+                .await?;
             let places = self.raise_floors_above(&page.entries).await?;
             self.remove(layout, &places).await?;
             removed += places.len();
             left = page.next.map_or_else(Vec::new, |next| resumed(left, next));
         }
+        if removed > 0 {
+            self.disk.store.note_dropped(Space::Records, ranges);
+        }
         let mut quarantined = self.quarantine.places();
         quarantined.retain(|place| place.path.bucket == *bucket);
         self.remove(layout, &quarantined).await
+    }
+
+    /// Has the store free the space of the last dropped buckets, which a restart may have kept it from. Skips a bucket
+    /// that has records again, because the store would take those for garbage.
+    pub async fn free_last_drops(&self, state: &ClusterState) {
+        let drops = state.features.drops();
+        let last = drops.since(drops.finished().saturating_sub(DROPS_FREED_AT_START));
+        for bucket in last.unwrap_or_default() {
+            let Ok(ranges) = self.ranges_of(bucket).await else { return };
+            let first = self.disk.store.walk(
+                Space::Outlines,
+                ranges.clone(),
+                Order::Ascending,
+                ScanLimit::ONE,
+            );
+            if !ranges.is_empty() && first.await.is_ok_and(|page| page.entries.is_empty()) {
+                self.disk.store.note_dropped(Space::Records, ranges);
+            }
+        }
     }
 
     /// Whether this many records of a bucket are better removed by ranges. The sweep then reads all digests of the node.
@@ -111,7 +140,7 @@ impl Replica {
     ) -> anyhow::Result<()> {
         let (mut vnodes, mut batch) = (Vec::new(), Batch::default());
         for range in ranges {
-            let page = self.disk.store.scan(Space::Records, range, ScanLimit::ONE).await?;
+            let page = self.disk.store.scan(Space::Outlines, range, ScanLimit::ONE).await?;
             let Some((key, _)) = page.entries.first() else { continue };
             let (vnode, _) = parse_record_key(key)?;
             for space in [Space::Records, Space::Deletes] {
@@ -155,7 +184,7 @@ impl Replica {
             let (vnode, path) = parse_record_key(key)?;
             places.push(Place::new(vnode, path));
             let Some(minter) = self.vnodes.current(vnode) else { continue };
-            match Summary::from_stored_bytes(stored) {
+            match Outline::decode_summary(stored) {
                 Ok(record) => {
                     let floor = floors.entry((vnode, minter.actor)).or_default();
                     *floor = record.context().max_counter(minter.actor).max(*floor);

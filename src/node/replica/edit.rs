@@ -83,6 +83,8 @@ pub enum Next {
     Merge(Received),
     /// Replace the record by a husk: its context without versions.
     Strip,
+    /// Replace the record's expired values by the tombstones that represent them.
+    FreeExpired,
     /// Remove the record.
     Remove,
     /// Remove the record, and quarantine its key until another replica's record has been merged. The caller has to fsync, before the node serves.

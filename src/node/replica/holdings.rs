@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::replica::Replica;
-use crate::replica::tree_entry::{Deleted, TreeEntry};
+use crate::replica::tree_entry::{Dates, Deleted, TreeEntry};
 use starling_peer::messages::{Answer, Holdings, Refusal, Reply};
-use starling_protocol::causality::{Liveness, Summary};
+use starling_protocol::causality::{Liveness, Outline, Summary};
 use starling_protocol::cluster::StateStamp;
 use starling_storage::schema::{
     bucket_range, dated_key, hints_for_vnode, parse_hint_key, parse_record_key, vnode_key,
@@ -54,7 +54,7 @@ impl Replica {
     /// those with damaged keys.
     pub async fn answer_used_names(&self, at: &StateStamp, from: Bytes) -> Reply {
         let layout = self.layout.serving_at(at)?;
-        let mut cursor = self.disk.store.cursor(Space::Records, KeyRange::all().resume_at(from));
+        let mut cursor = self.disk.store.cursor(Space::Outlines, KeyRange::all().resume_at(from));
         let mut names = BTreeSet::new();
         let mut next = None;
         for _ in 0..BUCKETS_AT_ONCE {
@@ -95,7 +95,7 @@ impl Replica {
         for table in ReplicationFactor::all() {
             let of_table = vnode_key(VnodeId { table, partition: PartitionId::new(0) }).slice(..1);
             let any = KeyRange::prefix(of_table);
-            if !page(&*self.disk.store, Space::Records, any, ScanLimit::ONE)
+            if !page(&*self.disk.store, Space::Outlines, any, ScanLimit::ONE)
                 .await?
                 .entries
                 .is_empty()
@@ -112,7 +112,7 @@ impl Replica {
         let (mut left, mut count) = (self.ranges_of(bucket).await?, 0);
         while !left.is_empty() && !held.has_values && count < MAX_LOOKED_AT {
             let page =
-                self.disk.store.walk(Space::Records, left.clone(), Order::Ascending, PAGE).await;
+                self.disk.store.walk(Space::Outlines, left.clone(), Order::Ascending, PAGE).await;
             let page = page.map_err(|_| Refusal::StoreFailed)?;
             count += page.entries.len();
             held.has_values = self.has_value(page.entries, held).await;
@@ -125,7 +125,7 @@ impl Replica {
     /// deleted records that it passes.
     async fn has_value(&self, records: Vec<(Bytes, Bytes)>, held: &mut Holdings) -> bool {
         for (key, stored) in records {
-            match Summary::from_stored_bytes(&stored) {
+            match Outline::decode_summary(&stored) {
                 Ok(record) if !record.at(self.runtime.shared_ms()).has_live_value() => {
                     let left_ms = self.grace_left_ms(key, &record).await;
                     held.grace_left_ms = held.grace_left_ms.max(left_ms);
@@ -141,7 +141,7 @@ impl Replica {
         let Ok((_, path)) = parse_record_key(&key) else { return 0 };
         let grace_ms = self.layout.grace_ms(&path.bucket);
         let (entry, from_ms) = match TreeEntry::of(record) {
-            TreeEntry::Dated(_, from_ms) => (dated_key(from_ms, &key), from_ms),
+            TreeEntry::Dated(_, Dates { from_ms, .. }) => (dated_key(from_ms, &key), from_ms),
             _ => (key, 0),
         };
         let to_come_ms = from_ms.saturating_sub(self.runtime.shared_ms());

@@ -9,7 +9,7 @@ use crate::layout::{Layout, Place};
 use crate::replica::Replica;
 use crate::replica::reading::Unreadable;
 use starling_peer::messages::{ListAsk, Part, Refusal};
-use starling_protocol::causality::{BodyLengths, DecodeError, Summary, decode_with_digest};
+use starling_protocol::causality::{BodyLengths, DecodeError, Outline};
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::listing::{Checkpoint, FoundRecord, ListedPage, ListedRecord};
 use starling_storage::schema::{bucket_range, keys_range};
@@ -98,11 +98,13 @@ impl Replica {
         ask: &ListAsk,
     ) -> Page {
         let limit = ScanLimit { entries: ask.max_records as usize, bytes: ask.max_bytes as usize };
+        let needs_bodies = ask.vnodes.iter().any(|(_, part)| *part == Part::Record);
+        let space = if needs_bodies { Space::Records } else { Space::Outlines };
         loop {
             let ranges: Vec<KeyRange> =
                 readings.iter().flatten().map(|reading| reading.range.clone()).collect();
             let count = ranges.len();
-            let error = match self.disk.store.walk(Space::Records, ranges, ask.order, limit).await {
+            let error = match self.disk.store.walk(space, ranges, ask.order, limit).await {
                 Ok(page) => return page,
                 Err(error) => error,
             };
@@ -198,12 +200,12 @@ fn divide(readings: Vec<Result<VnodeReading, Refusal>>, page: Page) -> Vec<Resul
 /// A record as it is listed; `None` for a husk.
 fn listed_record(key: Key, stored: Bytes, part: Part) -> Result<Option<ListedRecord>, DecodeError> {
     if part == Part::Outline {
-        let (record, digest) = decode_with_digest(&stored)?;
-        let (bare, lengths) = record.without_bodies();
-        let found = Some(FoundRecord { record: bare.to_stored_bytes(), lengths });
+        let (outline, digest) = Outline::decode(&stored)?;
+        let Outline { record, lengths } = outline.bare();
+        let found = Some(FoundRecord { record: record.to_stored_bytes(), lengths });
         return Ok((!record.is_husk()).then_some(ListedRecord { key, digest, found }));
     }
-    let summary = Summary::from_stored_bytes(&stored)?;
+    let summary = Outline::decode_summary(&stored)?;
     let is_sent = part == Part::Record && stored.len() <= LARGE_RECORD_BYTES;
     let found = is_sent.then(|| FoundRecord { record: stored, lengths: BodyLengths::default() });
     Ok((!summary.is_husk()).then(|| ListedRecord { key, digest: summary.digest(), found }))

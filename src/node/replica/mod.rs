@@ -93,6 +93,7 @@ pub struct Replica {
     pub turns: Turns,
     pub locks: KeyLocks,
     waiting_merges: merge::WaitingMerges,
+    most_expired: census::MostExpired,
     pub past_roots: PastRoots,
     pub uncompared: Arc<Uncompared>,
     /// An actor was retired in memory only, so this run must not be recorded as a clean shutdown.
@@ -125,6 +126,7 @@ impl Replica {
             sending: Sending::default(),
             turns: Turns::default(),
             waiting_merges: Mutex::default(),
+            most_expired: Mutex::default(),
             locks: KeyLocks::default(),
             past_roots: PastRoots::default(),
             uncompared: Arc::default(),

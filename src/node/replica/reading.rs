@@ -15,7 +15,7 @@ use crate::replica::tree_entry::TreeEntry;
 use crate::replica::vnodes::VnodesView;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Carried, Refusal};
-use starling_protocol::causality::{DecodeError, Record, Summary};
+use starling_protocol::causality::{DecodeError, Outline, Record, Summary};
 use starling_protocol::cluster::StateStamp;
 use starling_storage::{Cached, ReadError, Space};
 use starling_types::{PurgeNumber, VnodeId};
@@ -44,22 +44,30 @@ impl Replica {
         place: &Place,
         decode: impl FnOnce(Bytes) -> Result<T, DecodeError>,
     ) -> Result<Option<T>, Unreadable> {
-        self.load_after(self.disk.store.get_cached(Space::Records, place.key()), place, decode)
-            .await
+        self.load_from(Space::Records, place, decode).await
     }
 
-    /// Like [`Self::load`], after a look into the cache.
+    /// Like [`Self::load`], from `Space::Records` or `Space::Outlines`.
+    async fn load_from<T>(
+        &self,
+        space: Space,
+        place: &Place,
+        decode: impl FnOnce(Bytes) -> Result<T, DecodeError>,
+    ) -> Result<Option<T>, Unreadable> {
+        self.load_after(space, self.disk.store.get_cached(space, place.key()), place, decode).await
+    }
+
+    /// Like [`Self::load_from`], after a look into the cache.
     pub(super) async fn load_after<T>(
         &self,
+        space: Space,
         cached: Result<Cached, ReadError>,
         place: &Place,
         decode: impl FnOnce(Bytes) -> Result<T, DecodeError>,
     ) -> Result<Option<T>, Unreadable> {
         let bytes = match cached {
             Ok(Cached::Hit(bytes)) => Ok(bytes),
-            Ok(Cached::Miss) => {
-                self.disk.store.get_uncached(Space::Records, place.key().clone()).await
-            }
+            Ok(Cached::Miss) => self.disk.store.get_uncached(space, place.key().clone()).await,
             Err(error) => Err(error),
         };
         let unreadable = |error: String, is_corrupt: bool| {
@@ -82,6 +90,7 @@ impl Replica {
     pub async fn read<T: Default>(
         self: &Arc<Self>,
         at: &StateStamp,
+        space: Space,
         place: &Place,
         decode: impl FnOnce(Bytes) -> Result<T, DecodeError>,
     ) -> Result<(T, PurgeNumber), Refusal> {
@@ -89,7 +98,7 @@ impl Replica {
         let findings = self.refuse_incomplete(place)?;
         self.fetch_if_uncompared(place).await;
         let purge = self.vnodes.purge_number(place.vnode);
-        let loaded = self.load(place, decode).await;
+        let loaded = self.load_from(space, place, decode).await;
         self.refuse_if_found_since(findings)?;
         // The vnode may have been dropped while it was read.
         self.layout.refuse_stale(at)?;
@@ -97,15 +106,15 @@ impl Replica {
         record.map(|record| (record, purge)).map_err(|why| self.unreadable(place, why))
     }
 
-    /// Reads many keys in one pass, for reads that count towards R. `take` gets a key's index, its stored record and the
-    /// purge number under which that was read, and returns whether to go on. Keys that have to be read individually
+    /// Reads many keys in one pass, for reads that count towards R. Each comes with the space to read it from. `take`
+    /// gets a key's index, its stored record and the purge number under which that was read, and returns whether to go on. Keys that have to be read individually
     /// are left out.
     ///
     /// If some keys are cached, they wait for the others only for `patience`. Returns the indexes of those others.
     pub async fn read_many<'a>(
         &self,
         at: &StateStamp,
-        places: impl Iterator<Item = &'a Place>,
+        places: impl Iterator<Item = (Space, &'a Place)>,
         patience: Option<Duration>,
         mut take: impl FnMut(usize, Option<Bytes>, PurgeNumber) -> bool,
     ) -> Vec<usize> {
@@ -120,9 +129,11 @@ impl Replica {
             || self.refuse_if_found_since(findings).and(self.layout.refuse_stale(at)).is_ok();
         let (mut keys, mut misses) = (Vec::new(), Vec::new());
         let mut until = None;
-        for (index, place) in places.enumerate().filter(|(_, place)| counts(place)) {
+        // The misses are read together. A whole record also serves those that need only an outline.
+        let mut space_of_misses = Space::Outlines;
+        for (index, (space, place)) in places.enumerate().filter(|(_, (_, place))| counts(place)) {
             let purge = vnodes.purge_number(place.vnode);
-            match self.disk.store.get_cached(Space::Records, place.key()) {
+            match self.disk.store.get_cached(space, place.key()) {
                 Ok(Cached::Hit(stored)) => {
                     if !(still_counts() && take(index, stored, purge)) {
                         return Vec::new();
@@ -132,6 +143,9 @@ impl Replica {
                 Ok(Cached::Miss) => {
                     keys.push(place.key().clone());
                     misses.push((index, purge));
+                    if space == Space::Records {
+                        space_of_misses = space;
+                    }
                 }
                 Err(_) => {}
             }
@@ -140,7 +154,7 @@ impl Replica {
         let mut done = 0;
         while done < keys.len() {
             let reading =
-                self.disk.store.get_first(Space::Records, keys[done..].to_vec(), READ_AT_ONCE);
+                self.disk.store.get_first(space_of_misses, keys[done..].to_vec(), READ_AT_ONCE);
             let found = match until {
                 Some(until) => timeout_at(until, reading).await,
                 None => Ok(reading.await),
@@ -184,8 +198,13 @@ impl Replica {
 
     /// The tree entry of the stored record; `None` if the record is unreadable.
     pub async fn tree_entry(&self, place: &Place) -> Option<TreeEntry> {
-        let loaded = self.load(place, |bytes| Summary::from_stored_bytes(&bytes)).await;
-        loaded.ok().map(|summary| TreeEntry::of(&summary.unwrap_or_default()))
+        Some(TreeEntry::of(&self.outline(place).await?.record))
+    }
+
+    /// The stored record, without reading a value file; `None` if the record is unreadable. Does not count towards R.
+    pub async fn outline(&self, place: &Place) -> Option<Outline> {
+        let loaded = self.load_from(Space::Outlines, place, |bytes| Outline::decode(&bytes)).await;
+        Some(loaded.ok()?.unwrap_or_default().0)
     }
 
     /// The record of a key, for operators and for the early check of a condition. Does not count towards R.

@@ -58,10 +58,20 @@ impl Staged {
         }
     }
 
-    /// Whether a value is written. Deletions write none.
+    /// A change that stores another record.
+    fn replacing(stored: Stored, record: Record) -> Self {
+        let mut staged = Self::keeping(stored);
+        let (bytes, digest) = encode_with_digest(&record);
+        staged.changed.after = TreeEntry::with_digest(&record, digest);
+        *staged.changed.record = record;
+        staged.act = Act::Put(bytes);
+        staged
+    }
+
+    /// Whether a value is written. Deletions write none, nor do expired values that have given up their bytes.
     pub fn stores_a_value(&self) -> bool {
         matches!(self.act, Act::Put(_))
-            && !self.changed.record.heads().all(|head| head.is_deletion())
+            && !self.changed.record.heads().all(|head| head.deleted || head.is_deletion())
     }
 
     /// The change of the record's tree entry, relative to the entry in the indexes.
@@ -118,7 +128,7 @@ impl Replica {
                 }
             }
             Next::Quarantine => self.put_into_quarantine(place, held, Syncing::Later).await?,
-            Next::Keep | Next::Strip | Next::Remove | Next::EndQuarantine => {}
+            Next::Keep | Next::Strip | Next::FreeExpired | Next::Remove | Next::EndQuarantine => {}
         }
         Ok(())
     }
@@ -165,14 +175,17 @@ impl Replica {
             }
             Next::Strip => {
                 let husk = stored.record.at(self.runtime.shared_ms()).stripped();
-                let mut staged = Staged::keeping(stored);
-                if let Some(husk) = husk {
-                    let (bytes, digest) = encode_with_digest(&husk);
-                    staged.changed.after = TreeEntry::with_digest(&husk, digest);
-                    *staged.changed.record = husk;
-                    staged.act = Act::Put(bytes);
+                Ok(match husk {
+                    Some(husk) => Staged::replacing(stored, husk),
+                    None => Staged::keeping(stored),
+                })
+            }
+            Next::FreeExpired => {
+                let mut freed = stored.record.freed();
+                if self.runtime.instruments.has(PlantedBug::FreedWithoutReceipts) {
+                    freed.forget_receipts();
                 }
-                Ok(staged)
+                Ok(Staged::replacing(stored, freed))
             }
             Next::Remove => {
                 let mut staged = Staged::keeping(stored);
@@ -261,7 +274,7 @@ pub(super) fn needs_preparing(
             carried.purge != pass.vnodes.purge_number(place.vnode) || lacks(record.context())
         }
         Next::Quarantine => true,
-        Next::Keep | Next::Strip | Next::Remove | Next::EndQuarantine => false,
+        Next::Keep | Next::Strip | Next::FreeExpired | Next::Remove | Next::EndQuarantine => false,
     }
 }
 

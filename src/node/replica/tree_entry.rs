@@ -1,6 +1,9 @@
 //! A record's index entries: its digest in the hash tree and, if it will be purged, an entry with the time of its last
 //! change. Which entries exist depends only on the record, never on the current time. Both are written in the record's
 //! own batch (correctness, section 8), under the key's lock, so they match the record after any crash.
+//!
+//! From feature level 5 on, a record whose values expire before it may be purged has a third entry, at their expiry. It
+//! only leads to values whose bytes can be freed, so no harm comes from a missing or a stale one.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -25,13 +28,22 @@ pub enum TreeEntry {
     Absent,
     /// A record with a value that never expires.
     Live(u64),
-    /// A record that may be purged from the date in the second field, in ms since 1970. Until then it has a live value,
-    /// or the receipt of an `Idempotency-Key`.
-    Dated(u64, u64),
+    /// A record that may be purged from a date on. Until then it has a live value, or the receipt of an
+    /// `Idempotency-Key`.
+    Dated(u64, Dates),
     /// A record whose versions are all tombstones.
     Tombstones(u64),
     /// A record without versions; not in the tree (correctness, section 6).
     Husk(u64),
+}
+
+/// The dates of a record, in ms since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Dates {
+    /// The record may be purged from this date on.
+    pub from_ms: u64,
+    /// The expiry of its last value, which is never later; 0 if it has no value.
+    pub expiry_ms: u64,
 }
 
 /// The kind of a record that will be purged.
@@ -41,6 +53,10 @@ pub enum DeletedKind {
     Husk,
     /// Versions that may be purged from the date in the entry's key. Needs feature level 1.
     Dated,
+    /// Like `Dated`, and that date is the expiry of a value. Needs feature level 5.
+    DatedByExpiry,
+    /// Values that expire at the date in the entry's key. The record has a `Dated` entry too. Needs feature level 5.
+    Expiring,
 }
 
 /// An entry of `Space::Deletes`.
@@ -56,6 +72,11 @@ pub struct Deleted {
 impl Deleted {
     pub fn decode(value: &[u8]) -> Result<Self, frame::FrameError> {
         frame::decode(value, DELETED_FORMAT)
+    }
+
+    /// Whether a stored entry is of the kind [`DeletedKind::Expiring`].
+    pub fn is_expiring(value: &[u8]) -> bool {
+        Self::decode(value).is_ok_and(|deleted| deleted.kind == DeletedKind::Expiring)
     }
 
     pub fn encode(&self) -> Bytes {
@@ -79,7 +100,10 @@ impl TreeEntry {
             match record.may_go_from() {
                 None => Self::Live(digest),
                 Some(0) => Self::Tombstones(digest),
-                Some(from_ms) => Self::Dated(digest, from_ms),
+                Some(from_ms) => {
+                    let expiry_ms = record.last_expiry_ms().unwrap_or_default();
+                    Self::Dated(digest, Dates { from_ms, expiry_ms })
+                }
             }
         }
     }
@@ -105,10 +129,29 @@ impl TreeEntry {
     /// The key of its entry in `Space::Deletes`, if it has one.
     pub fn entry_key(self, place: &Place) -> Option<Bytes> {
         match self {
-            Self::Dated(_, from_ms) => Some(dated_key(from_ms, place.key())),
+            Self::Dated(_, dates) => Some(dated_key(dates.from_ms, place.key())),
             Self::Tombstones(_) | Self::Husk(_) => Some(place.key().clone()),
             Self::Absent | Self::Live(_) => None,
         }
+    }
+
+    /// When the record's last value expires. `None` if it has no value, or one that never expires.
+    pub const fn expiry_ms(self) -> Option<u64> {
+        match self {
+            Self::Dated(_, Dates { expiry_ms, .. }) if expiry_ms > 0 => Some(expiry_ms),
+            _ => None,
+        }
+    }
+
+    /// Whether this key of `Space::Deletes` belongs to the record.
+    pub fn has_entry(self, place: &Place, key: &Bytes) -> bool {
+        [self.entry_key(place), self.expiry_key(place)].iter().flatten().any(|own| own == key)
+    }
+
+    /// The key of its entry of the kind [`DeletedKind::Expiring`], if it needs one.
+    pub fn expiry_key(self, place: &Place) -> Option<Bytes> {
+        let Self::Dated(_, Dates { from_ms, expiry_ms }) = self else { return None };
+        (0 < expiry_ms && expiry_ms < from_ms).then(|| dated_key(expiry_ms, place.key()))
     }
 }
 

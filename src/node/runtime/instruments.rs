@@ -330,6 +330,12 @@ pub enum PlantedBug {
     HandoverNotAwaited,
     /// Reads ask a sick replica as early as a healthy one.
     SickReplicaRead,
+    /// An expired value gives up its bytes as soon as one replica's clock allows it.
+    FreedByOneClock,
+    /// An expired value gives up its receipts with its bytes.
+    FreedWithoutReceipts,
+    /// A site lets another site free a value that has not expired by its own clocks.
+    FreedByOneSite,
 }
 
 impl PlantedBug {
@@ -406,8 +412,8 @@ impl PlantedBug {
     /// The bugs that sessions in an exact bucket trigger.
     pub const OF_EXACT_SESSIONS: [Self; 2] = [Self::RevisionTakenBeforeRead, Self::FollowerTrusted];
 
-    /// The bugs that affect only runs with several sites.
-    pub const OF_SITES: [Self; 18] = [
+    /// The bugs that the plots with several sites trigger.
+    pub const OF_SITES: [Self; 21] = [
         Self::NumberNotedLate,
         Self::EpochNotNoted,
         Self::PositionStoredFirst,
@@ -426,6 +432,9 @@ impl PlantedBug {
         Self::RejoinKeepsAll,
         Self::RejoinRemovesNew,
         Self::LossUnreported,
+        Self::FreedByOneClock,
+        Self::FreedWithoutReceipts,
+        Self::FreedByOneSite,
     ];
 
     /// All others.

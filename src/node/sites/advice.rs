@@ -49,7 +49,7 @@ impl Sharing {
     /// Estimates the keys of a bucket. `None` if they can't be counted now.
     pub(super) async fn count(&self, layout: &Layout, bucket: &Bucket) -> Option<KeyCount> {
         let counted = timeout(LOCAL_TIMEOUT, count_keys(&self.parts.peers, layout)).await;
-        let keys = counted.ok()?.ok()?.get(bucket).map_or(0, |count| count.keys);
+        let keys = counted.ok()?.ok()?.get(bucket).map_or(0, |count| count.live.keys);
         let (terms, at) = (self.record_terms(layout), CopyPoint::default());
         let listed =
             self.coordinator.list_digests(layout, &terms, (bucket, Level::Quorum), at, SAMPLE_KEYS);

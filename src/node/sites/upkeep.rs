@@ -14,7 +14,6 @@ use super::puller::Puller;
 use crate::layout::Layout;
 use crate::links::NoticedRollback;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
-use starling_protocol::causality::Resolve;
 use starling_protocol::pull::PullId;
 use starling_types::{Bucket, NodeId, SITE_HISTORY_SINCE, TOUCHES_SINCE};
 
@@ -100,17 +99,16 @@ impl SiteUpkeep {
         }
     }
 
-    /// Asks the sites of buckets with `lww` for their feature levels in advance, because a touch must not wait for a site.
+    /// Asks the sites for their feature levels in advance, because neither a touch nor the freeing of expired values waits
+    /// for that.
     fn confirm_levels(&mut self, layout: &Layout, pulls: &BTreeSet<PullId>) {
         let is_running = self.confirming.as_ref().is_some_and(|task| !task.is_finished());
         if is_running || layout.state.features.level() < TOUCHES_SINCE {
             return;
         }
         let sharing = Arc::clone(&self.sharing);
-        let is_unconfirmed = |bucket: &&Bucket| {
-            sharing.parts.layout.bucket_settings(layout, bucket).resolve == Resolve::Lww
-                && !sharing.links.rank_readers.has_sites_of(layout, bucket)
-        };
+        let is_unconfirmed =
+            |bucket: &&Bucket| !sharing.links.rank_readers.has_sites_of(layout, bucket);
         let unconfirmed: BTreeSet<Bucket> =
             pulls.iter().map(|id| &id.bucket).filter(is_unconfirmed).cloned().collect();
         if unconfirmed.is_empty() {

@@ -1,5 +1,7 @@
 //! Values that expire: they read as deleted from their date on, and are purged like deletions.
 
+mod freeing;
+
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -151,6 +151,8 @@ pub enum Answer {
     PurgesAndDetails(Box<PurgeNumbers>, Box<super::VnodeDetails>),
     /// To [`Request::Health`](super::Request::Health). Since version 16.
     Health(super::HealthAnswer),
+    /// To [`Request::CensusWithExpired`](super::Request::CensusWithExpired). Since version 16.
+    CensusWithExpired(Vec<(starling_types::Bucket, super::BucketCensus)>),
 }
 
 /// A node's keys in some leaves of a vnode.

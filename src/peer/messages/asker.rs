@@ -47,6 +47,7 @@ impl Request {
             | Self::Write(_)
             | Self::Inspect { .. }
             | Self::Census(_)
+            | Self::CensusWithExpired(_)
             | Self::Sizes(..)
             | Self::PullNotes
             | Self::AllNotes

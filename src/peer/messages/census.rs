@@ -19,3 +19,23 @@ impl std::ops::AddAssign for BucketCount {
         self.is_estimated = self.is_estimated || other.is_estimated;
     }
 }
+
+/// A bucket's live keys in some vnodes, and its expired values that still take space. Since version 16.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketCensus {
+    pub live: BucketCount,
+    pub expired_bytes: u64,
+}
+
+impl From<BucketCount> for BucketCensus {
+    fn from(live: BucketCount) -> Self {
+        Self { live, expired_bytes: 0 }
+    }
+}
+
+impl std::ops::AddAssign for BucketCensus {
+    fn add_assign(&mut self, other: Self) {
+        self.live += other.live;
+        self.expired_bytes = self.expired_bytes.saturating_add(other.expired_bytes);
+    }
+}

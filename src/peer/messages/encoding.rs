@@ -6,7 +6,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{
-    Answer, Envelope, EnvelopeRef, Gossip, KeyAnswer, Mark, Packed, Refusal, Reply, Request,
+    Answer, Envelope, EnvelopeRef, Gossip, KeyAnswer, Mark, Packed, PurgeOrder, Refusal, Reply,
+    Request,
 };
 use starling_protocol::cluster::ClusterState;
 use starling_protocol::cluster::register::{Ask, Vote};
@@ -140,7 +141,7 @@ impl Versioned for Request {
             | Self::Index(_)
             | Self::Sizes(..)
             | Self::PullNotes
-            | Self::Purge { order: super::PurgeOrder::Holds(_), .. } => 14,
+            | Self::Purge { order: PurgeOrder::Holds(_), .. } => 14,
             Self::AllNotes
             | Self::Bundle(_)
             | Self::AcceptDelta(_)
@@ -155,7 +156,12 @@ impl Versioned for Request {
             | Self::KeysOfParts(..)
             | Self::DigestsOfOtherLeaves { .. }
             | Self::PageOfOtherRecords { .. } => 15,
-            Self::Health(_) => 16,
+            Self::Health(_)
+            | Self::CensusWithExpired(_)
+            | Self::Purge {
+                order: PurgeOrder::ConfirmExpired { .. } | PurgeOrder::FreeExpired(_),
+                ..
+            } => 16,
             Self::Changes(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),
             Self::Census(_) => 13,
@@ -233,7 +239,7 @@ impl Versioned for Reply {
                 | Answer::UsedNames(..)
                 | Answer::PurgesAndDetails(..),
             ) => 15,
-            Ok(Answer::Health(_)) | Err(Refusal::Sick(_)) => 16,
+            Ok(Answer::Health(_) | Answer::CensusWithExpired(_)) | Err(Refusal::Sick(_)) => 16,
             Ok(Answer::State(state)) => state.since(),
             Ok(Answer::Census(_)) => 13,
             Ok(Answer::Vote(vote)) => match &**vote {

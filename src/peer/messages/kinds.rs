@@ -30,7 +30,7 @@ impl Request {
             Self::Fetch { .. } => ("fetch", Lane::Background),
             Self::Lacks { .. } => ("lacks", Lane::Background),
             Self::Adopt { .. } => ("adopt", Lane::Background),
-            Self::Census(_) => ("census", Lane::Background),
+            Self::Census(_) | Self::CensusWithExpired(_) => ("census", Lane::Background),
             Self::SameRoots(_) => ("same-roots", Lane::Background),
             Self::State | Self::StateAfter(_) => ("state", Lane::Control),
             Self::Learn(_) | Self::LearnDelta(_) => ("learn", Lane::Control),

@@ -74,6 +74,8 @@ pub struct Status {
     pub files: Vec<String>,
     /// Set while the node has stepped aside for more than a moment.
     pub symptom: Option<super::Symptom>,
+    /// While the disk is full: the bucket whose expired values take the most space on the node, and their size.
+    pub expired: Option<(Bucket, u64)>,
 }
 
 /// The startup stage of a node that does not serve yet.
@@ -219,6 +221,7 @@ impl From<Tagged> for Status {
             builds: fields.get(54).unwrap_or_default(),
             files: fields.get(60).unwrap_or_default(),
             symptom: fields.get(61),
+            expired: fields.get(62),
         }
     }
 }
@@ -281,6 +284,9 @@ impl From<Status> for Tagged {
         }
         if let Some(symptom) = &status.symptom {
             fields.set(61, symptom);
+        }
+        if let Some(expired) = &status.expired {
+            fields.set(62, expired);
         }
         fields
     }

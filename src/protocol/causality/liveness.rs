@@ -44,6 +44,26 @@ impl<E: Entry> Survivors<E> {
             && rivals().all(|head| head.expires_ms == EXPIRED_AT_ONCE_MS)
     }
 
+    /// When the last value that readers can see expires; `None` if there is none, or if one never expires.
+    pub fn last_expiry_ms(&self) -> Option<u64> {
+        let hidden = self.hidden();
+        let values = self.heads().filter(|head| !head.deleted && !hidden.contains(&head.dot));
+        let expiries =
+            values.map(|head| Some(head.expires_ms).filter(|expires_ms| *expires_ms > 0));
+        expiries.reduce(|one, other| Some(one?.max(other?)))?
+    }
+
+    /// The state after [its last expiry](Self::last_expiry_ms), without the contents of the expired values. Unlike
+    /// [`Liveness::at`], it keeps every version, and may be stored. A merge never brings a content back.
+    #[must_use]
+    pub fn freed(&self) -> Self {
+        let (mut freed, expiry_ms) = (self.clone(), self.last_expiry_ms().unwrap_or_default());
+        for version in freed.versions.iter_mut().filter(|it| it.head().has_expired(expiry_ms)) {
+            *version = version.expired();
+        }
+        freed
+    }
+
     /// The surviving versions that no reader sees.
     fn hidden(&self) -> Vec<Dot> {
         if self.is_deleted_beside_yielding() {

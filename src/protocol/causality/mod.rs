@@ -52,7 +52,7 @@ pub use dot::{Dot, DotError, MAX_COUNTER};
 pub use hlc::{Drift, Hlc, MAX_DRIFT_MS};
 pub use liveness::Liveness;
 pub use modified::Modified;
-pub use outline::BodyLengths;
+pub use outline::{BodyLengths, Outline};
 pub use receipts::{Intent, MOST as MOST_RECEIPTS, REMEMBERED_MS, Receipt, Receipts};
 pub use record::Record;
 pub use session::{KeySession, Session, SessionSeal};

@@ -66,6 +66,12 @@ impl Survivors<Version> {
         self.all_tombstones().then(|| self.husk())
     }
 
+    /// Only a planted bug of the simulator calls this.
+    #[doc(hidden)]
+    pub fn forget_receipts(&mut self) {
+        self.receipts = <_>::default();
+    }
+
     /// The record without its versions.
     #[must_use]
     pub fn husk(&self) -> Self {

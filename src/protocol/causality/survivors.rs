@@ -170,18 +170,22 @@ fn find<E: Entry>(versions: &[E], dot: Dot) -> Result<usize, usize> {
     versions.binary_search_by_key(&dot, Entry::dot)
 }
 
-/// Resolves a dot that wrongly names two versions. Both sides keep the same version: the one with the greater checksum,
-/// with the other fields as tie-breakers.
+/// Chooses between two versions with one dot, so that both sides keep the same. An expired value that has given up its
+/// content wins. Any other difference means that the dot wrongly names two writes. Then the greater checksum wins, with
+/// the other fields as tie-breakers.
 fn settle<E: Entry>(mine: &mut E, theirs: &E, merge: &mut Merge) {
-    let rank = |head: VersionHead| {
-        let stamps = (head.stamp, head.value_stamp);
-        (head.checksum, stamps, head.deleted, head.origin, head.expires_ms, head.knew_replaced)
-    };
-    let (my_rank, their_rank) = (rank(mine.head()), rank(theirs.head()));
-    if my_rank != their_rank {
+    let (my_head, their_head) = (mine.head(), theirs.head());
+    if my_head == their_head {
+        return;
+    }
+    if !my_head.is_freed_form_of(their_head) && !their_head.is_freed_form_of(my_head) {
         merge.alarms.push(mine.dot());
     }
-    if my_rank < their_rank {
+    let rank = |head: VersionHead| {
+        let rest = (head.deleted, head.origin, head.expires_ms, head.knew_replaced);
+        (head.is_expired_value(), head.checksum, head.stamp, head.value_stamp, rest)
+    };
+    if rank(my_head) < rank(their_head) {
         mine.clone_from(theirs);
         merge.changed = true;
     }

@@ -124,6 +124,11 @@ impl VersionHead {
         self.deleted && self.expires_ms > 0
     }
 
+    /// Whether this is the tombstone that represents `value` after its expiry.
+    pub fn is_freed_form_of(self, value: Self) -> bool {
+        !value.deleted && value.expires_ms > 0 && self == value.expired()
+    }
+
     /// Whether release 0.1.0 could have written this version.
     pub(super) fn is_of_first_format(&self) -> bool {
         self.origin == Origin::Plain

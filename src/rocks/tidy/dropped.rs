@@ -14,6 +14,7 @@ use starling_storage::{KeyRange, Space};
 use super::super::database::Database;
 use super::super::read::checked;
 use super::cramped::Cramped;
+use super::garbage::LEAST_BYTES;
 use super::{Stop, compactions};
 
 /// The spaces in which a vnode can be large.
@@ -23,7 +24,7 @@ const SPACES: [Space; 5] = [Space::Records, Space::Trees, Space::Deletes, Space:
 const OF_EXACT_BUCKETS: [Space; 2] = [Space::Exact, Space::Log];
 
 /// A key that sorts after the keys of all vnodes.
-const END: &[u8] = &[0xff; 16];
+pub(super) const END: &[u8] = &[0xff; 16];
 
 /// Gaps are compacted if they hold at least 1/N of the bytes in data files, where N is this number.
 const BYTES_FOR_EACH_DROPPED: u64 = 50;
@@ -60,17 +61,24 @@ pub(super) fn clear(
 }
 
 /// The gaps that still have data on disk. Returns none if that data is too little to be worth compacting: gaps are
-/// many, and compacting a gap also rewrites the files of its neighbouring vnodes.
+/// many, and compacting a gap also rewrites the files of its neighbouring vnodes. An exact bucket leaves only one gap,
+/// so its size alone decides.
 fn gaps_to_compact(database: &Database, space: Space) -> Result<Vec<KeyRange>, rocksdb::Error> {
     let (gaps, family) = (gaps(database, space)?, database.family(space));
     let ranges = gaps.iter().map(|gap| Range::new(&gap.start, gap.end.as_deref().unwrap_or(END)));
     let ranges: Vec<Range<'_>> = ranges.chain([Range::new(&[], END)]).collect();
     let mut sizes = database.db().get_approximate_sizes_cf(family, &ranges);
     let all_bytes = sizes.pop().unwrap_or_default();
-    if sizes.iter().sum::<u64>() * BYTES_FOR_EACH_DROPPED < all_bytes {
-        return Ok(Vec::new());
-    }
-    Ok(gaps.into_iter().zip(sizes).filter(|(_, bytes)| *bytes > 0).map(|(gap, _)| gap).collect())
+    let is_much = sizes.iter().sum::<u64>() * BYTES_FOR_EACH_DROPPED >= all_bytes;
+    let is_worth = |bytes: u64| {
+        (is_much && bytes > 0) || (OF_EXACT_BUCKETS.contains(&space) && bytes >= LEAST_BYTES)
+    };
+    Ok(gaps
+        .into_iter()
+        .zip(sizes)
+        .filter(|(_, bytes)| is_worth(*bytes))
+        .map(|(gap, _)| gap)
+        .collect())
 }
 
 fn has_files_to_delete(database: &Database) -> Result<bool, rocksdb::Error> {

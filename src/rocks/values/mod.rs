@@ -2,7 +2,7 @@
 //! writes while it flushes them.
 //!
 //! A large record is appended to a file that it shares with others, and `Space::Records` gets a *pointer* in its place.
-//! The same batch adds a row to `Space::Values`, which lists the keys of each file. A file that is *sealed* never
+//! The pointer has the record's outline, for reads that need no bodies. The same batch adds a row to `Space::Values`, which lists the keys of each file. A file that is *sealed* never
 //! changes again. A *sweep* moves the live records out of a file with many dead ones, and removes the file.
 //!
 //! The rules that keep the data are in correctness, section 8.
@@ -42,7 +42,7 @@ pub(crate) use pointer::{Pointer, Row};
 pub(crate) use replaced::Replaced;
 use table::FileTable;
 pub(crate) use upkeep::Upkeep;
-pub(crate) use writer::ValueWriter;
+pub(crate) use writer::{LARGE_BYTES, ValueWriter};
 
 /// Keeps value files from being swept or removed, until its last clone is dropped.
 #[derive(Clone, Default)]
@@ -133,14 +133,18 @@ impl ValueFiles {
     /// The value that RocksDB's bytes stand for, if it is in memory.
     pub(crate) fn resolve_cached(&self, space: Space, stored: Bytes) -> Cached {
         let Some(pointer) = Pointer::of(space, &stored) else { return Cached::Hit(Some(stored)) };
-        self.cache.lock().get(&pointer.row).map_or(Cached::Miss, |record| Cached::Hit(Some(record)))
+        self.in_memory(space, &pointer).map_or(Cached::Miss, |value| Cached::Hit(Some(value)))
+    }
+
+    fn in_memory(&self, space: Space, pointer: &Pointer) -> Option<Bytes> {
+        pointer.outline_for(space).or_else(|| self.cache.lock().get(&pointer.row))
     }
 
     /// The value that RocksDB's bytes stand for, from memory or into it. Needs a pin, as [`Self::resolve_on_disk`] does.
     pub(crate) fn resolve(&self, space: Space, stored: Bytes) -> Result<Bytes, ReadError> {
         let Some(pointer) = Pointer::of(space, &stored) else { return Ok(stored) };
-        if let Some(record) = self.cache.lock().get(&pointer.row) {
-            return Ok(record);
+        if let Some(value) = self.in_memory(space, &pointer) {
+            return Ok(value);
         }
         let record = self.read(&pointer)?;
         if !record.is_empty() {
@@ -152,8 +156,10 @@ impl ValueFiles {
     /// The value that RocksDB's bytes stand for. Needs a pin that was taken before they were read. Scans use this, so
     /// that they evict nothing, and so that the scrub sees the disk.
     pub(crate) fn resolve_on_disk(&self, space: Space, stored: &[u8]) -> Result<Bytes, ReadError> {
-        let inline = || Ok(Bytes::copy_from_slice(stored));
-        Pointer::of(space, stored).map_or_else(inline, |pointer| self.read(&pointer))
+        match Pointer::of(space, stored) {
+            None => Ok(Bytes::copy_from_slice(stored)),
+            Some(pointer) => pointer.outline_for(space).map_or_else(|| self.read(&pointer), Ok),
+        }
     }
 
     /// Like [`PageBuilder::push`], with the value that `stored` stands for. Reads no record that does not fit.
@@ -164,10 +170,13 @@ impl ValueFiles {
         (key, stored): (&[u8], &[u8]),
     ) -> Result<bool, ReadError> {
         let key = Bytes::copy_from_slice(key);
-        Ok(match Pointer::of(space, stored) {
-            None => page.push(key, Bytes::copy_from_slice(stored)),
-            Some(pointer) if page.ends_before(&key, pointer.record_bytes) => false,
-            Some(pointer) => page.push(key, self.read(&pointer)?),
+        let Some(pointer) = Pointer::of(space, stored) else {
+            return Ok(page.push(key, Bytes::copy_from_slice(stored)));
+        };
+        Ok(match pointer.outline_for(space) {
+            Some(outline) => page.push(key, outline),
+            None if page.ends_before(&key, pointer.record_bytes) => false,
+            None => page.push(key, self.read(&pointer)?),
         })
     }
 

@@ -8,11 +8,17 @@ use twox_hash::XxHash3_64;
 use zstd_safe::CCtx;
 
 use super::folder::{FileId, Folder};
-use starling_storage::{Batch, KeyRange, Space, frame};
+use starling_storage::{Batch, KeyRange, Space, frame, outline_of};
 
 /// The format number of a pointer's frame, which no record begins with. To an older release, a pointer is an intact
 /// record of a newer format.
 const FORMAT: u8 = 0xff;
+
+/// The format of a pointer that is followed by the record's outline. Since feature level 5.
+const FORMAT_WITH_OUTLINE: u8 = 0xfe;
+
+/// An outline is stored only if the record is this many times as large. Otherwise it would save little.
+const RECORD_FOR_EACH_OUTLINE: usize = 4;
 
 /// The level that RocksDB uses for most of its data.
 const ZSTD_LEVEL: i32 = 3;
@@ -49,25 +55,43 @@ impl Row {
 }
 
 /// Stands for a large record in `Space::Records`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pointer {
     pub row: Row,
     /// The record is compressed if this is more than its length in the file.
     pub(super) record_bytes: usize,
     /// xxh3-64 of the bytes in the file.
     checksum: u64,
+    /// The record as `Space::Outlines` has it.
+    #[serde(skip)]
+    pub(super) outline: Option<Bytes>,
 }
 
 impl Pointer {
     /// `None` if `stored` is the value itself.
     pub(crate) fn of(space: Space, stored: &[u8]) -> Option<Self> {
-        let may_be = space == Space::Records && stored.first() == Some(&FORMAT);
-        may_be.then(|| frame::decode(stored, FORMAT).ok())?
+        match (space.stored(), *stored.first()?) {
+            (Space::Records, FORMAT) => frame::decode(stored, FORMAT).ok(),
+            (Space::Records, FORMAT_WITH_OUTLINE) => {
+                let (pointer, outline) = frame::decode(stored, FORMAT_WITH_OUTLINE).ok()?;
+                Some(Self { outline: Some(outline), ..pointer })
+            }
+            _ => None,
+        }
+    }
+
+    /// The result of a read in this space, if that needs no value file.
+    pub(super) fn outline_for(&self, space: Space) -> Option<Bytes> {
+        self.outline.clone().filter(|_| space == Space::Outlines)
     }
 
     /// Adds the pointer and its row to a batch.
     pub(super) fn add_to(&self, batch: &mut Batch, key: &Bytes) {
-        batch.put(Space::Records, key.clone(), frame::encode(FORMAT, self));
+        let stored = match &self.outline {
+            Some(outline) => frame::encode(FORMAT_WITH_OUTLINE, &(self, outline)),
+            None => frame::encode(FORMAT, self),
+        };
+        batch.put(Space::Records, key.clone(), stored);
         self.row.add_to(batch, key.clone());
     }
 
@@ -83,7 +107,8 @@ impl Pointer {
         if XxHash3_64::oneshot(&bytes) != self.checksum {
             return Err(io::Error::new(ErrorKind::InvalidData, "a checksum does not match"));
         }
-        Ok(Packed { bytes: bytes.into(), record_bytes: self.record_bytes, checksum: self.checksum })
+        let Self { record_bytes, checksum, outline, .. } = self.clone();
+        Ok(Packed { bytes: bytes.into(), record_bytes, checksum, outline })
     }
 }
 
@@ -92,6 +117,7 @@ pub(super) struct Packed {
     pub bytes: Bytes,
     record_bytes: usize,
     checksum: u64,
+    outline: Option<Bytes>,
 }
 
 impl Packed {
@@ -99,7 +125,14 @@ impl Packed {
         // Most large values are compressed already, and finding that out would take a quarter of the writer's time.
         let compressed = compress(&sample_of(record), zstd).and_then(|_| compress(record, zstd));
         let bytes = compressed.map_or_else(|| record.clone(), Bytes::from);
-        Self { checksum: XxHash3_64::oneshot(&bytes), bytes, record_bytes: record.len() }
+        let checksum = XxHash3_64::oneshot(&bytes);
+        Self { checksum, bytes, record_bytes: record.len(), outline: None }
+    }
+
+    /// Gives the record's pointer an outline, if that is small enough.
+    pub(super) fn with_outline(self, record: &Bytes) -> Self {
+        let is_small = |outline: &Bytes| outline.len() <= record.len() / RECORD_FOR_EACH_OUTLINE;
+        Self { outline: outline_of(record).filter(is_small), ..self }
     }
 
     pub(super) fn unpack(self) -> io::Result<Bytes> {
@@ -119,6 +152,7 @@ impl Packed {
             row: Row { file, offset, bytes: self.bytes.len() as u64 },
             record_bytes,
             checksum,
+            outline: self.outline.clone(),
         }
     }
 }
@@ -139,11 +173,12 @@ fn compress(bytes: &[u8], zstd: &mut CCtx<'_>) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use starling_storage::BatchEntry;
 
     #[test]
     fn the_layouts_of_a_pointer_and_its_row_never_change() {
         let row = Row { file: FileId(*b"file--id"), offset: 0x0102, bytes: 3 };
-        let pointer = Pointer { row, record_bytes: 4, checksum: 5 };
+        let pointer = Pointer { row, record_bytes: 4, checksum: 5, outline: None };
         let (mut batch, mut expected) = (Batch::new(), Batch::new());
         pointer.add_to(&mut batch, &"key".into());
         let body = b"\xfffile--id\x82\x02\x03\x04\x05";
@@ -151,9 +186,17 @@ mod tests {
         expected.put(Space::Records, "key", stored.clone());
         expected.put(Space::Values, &b"file--id\0\0\0\0\0\0\x01\x02\0\0\0\0\0\0\0\x03"[..], "key");
         assert_eq!(batch, expected);
-        assert_eq!(Pointer::of(Space::Records, &stored), Some(pointer));
+        assert_eq!(Pointer::of(Space::Records, &stored), Some(pointer.clone()));
         assert_eq!(Pointer::of(Space::Hints, &stored), None);
         assert_eq!(Row::of_key(&row.key()), Some(row));
         assert_eq!(row.file.to_string(), "66696c652d2d6964.values");
+
+        let (outlined, mut batch) =
+            (Pointer { outline: Some("ab".into()), ..pointer }, Batch::new());
+        outlined.add_to(&mut batch, &"key".into());
+        let body = b"\xfefile--id\x82\x02\x03\x04\x05\x02ab";
+        let stored = [&body[..], &XxHash3_64::oneshot(body).to_be_bytes()].concat();
+        assert!(matches!(&batch.changes()[0], BatchEntry::Put { value, .. } if *value == stored));
+        assert_eq!(Pointer::of(Space::Outlines, &stored), Some(outlined));
     }
 }

@@ -159,7 +159,7 @@ impl Upkeep {
         let committed = self.commit(Syncing::Later, || {
             let mut batch = Batch::new();
             for ((key, old), new) in moved.iter().zip(&pointers) {
-                if read::pointer(self.database(), key).map_err(failed)? == Some(*old) {
+                if read::pointer(self.database(), key).map_err(failed)?.as_ref() == Some(old) {
                     new.add_to(&mut batch, key);
                 } else {
                     new.row.add_to(&mut batch, key.clone());

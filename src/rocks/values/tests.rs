@@ -19,8 +19,11 @@ use super::append::Lane;
 use super::pointer::Packed;
 use super::{Row, is_value_file};
 use crate::{CheckpointReader, RocksOptions, RocksStore};
-use starling_storage::{Batch, Cached, Health, KeyRange, ScanLimit, Space, Store, Syncing};
-use starling_types::{FeatureLevel, VALUE_FILES_SINCE};
+use starling_protocol::causality::{Content, Context, Record, Value};
+use starling_storage::{
+    Batch, Cached, Health, KeyRange, ScanLimit, Space, Store, Syncing, outline_of,
+};
+use starling_types::{ActorId, FeatureLevel, HlcStamp, OUTLINES_SINCE, VALUE_FILES_SINCE};
 
 pub(crate) const LARGE: usize = 100_000;
 
@@ -503,4 +506,37 @@ async fn a_sweep_commits_nothing_before_the_first_commit_or_after_the_end_of_upk
     assert_eq!(store.last_sequence(), sequence);
     store.sync().await.expect("healthy");
     space_returns(dir.path(), 3).await;
+}
+
+#[tokio::test]
+async fn outlines_need_no_value_file_from_their_feature_level_on_and_survive_a_sweep() {
+    let record = |seed| {
+        let (mut record, value) =
+            (Record::absent(), Value { body: large(seed), ..Value::default() });
+        let stamp = HlcStamp::default();
+        record.update(&Context::new(), Content::Value(value), stamp, ActorId::new(1), 0);
+        record.to_stored_bytes()
+    };
+    let dir = tempfile::tempdir().expect("room");
+    let store = open(dir.path()).await;
+    set(&store, 0, Some(record(0))).await;
+    store.require(OUTLINES_SINCE).await.expect("healthy");
+    for number in 1..4 {
+        set(&store, number, Some(record(number))).await;
+    }
+    for number in 2..4 {
+        set(&store, number, None).await;
+    }
+    space_returns(dir.path(), 2).await;
+    let expected = vec![(key(0), record(0)), (key(1), outline_of(&record(1)).expect("a record"))];
+    let page = store.scan(Space::Outlines, KeyRange::all(), ALL).await.expect("readable");
+    assert_eq!(page.entries, expected);
+    assert_eq!(store.get(Space::Records, key(1)).await, Ok(Some(record(1))));
+
+    for file in value_files(dir.path()) {
+        fs::remove_file(file).expect("it is there");
+    }
+    assert_eq!(store.get(Space::Outlines, key(1)).await, Ok(Some(expected[1].1.clone())));
+    let page = store.scan(Space::Outlines, KeyRange::only(key(1)), ALL).await.expect("readable");
+    assert_eq!(page.entries, expected[1..]);
 }

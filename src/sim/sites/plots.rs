@@ -1,5 +1,6 @@
 //! Scripted situations in which a simpler design would lose a write, resurrect a deleted value, or never purge.
 
+mod expiry;
 mod troubles;
 
 use std::time::Duration;
@@ -9,6 +10,10 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
 
+use self::expiry::{
+    a_value_is_freed_after_a_write_elsewhere, a_write_is_retried_after_its_value_was_freed,
+    one_clock_passes_an_expiry, the_clocks_of_one_site_pass_an_expiry,
+};
 use self::troubles::{
     a_damaged_key_is_healed, a_damaged_write_was_never_pulled, a_rollback_leaves_different_husks,
     a_site_is_rolled_back, a_site_is_rolled_back_while_another_is_cut_off,
@@ -84,6 +89,10 @@ const PLOTS: &[SitePlot] = plots![
     a_damaged_write_was_never_pulled(2, Free),
     clocks_jump_past_an_expiry_and_back(2, Free),
     full_disks_refuse_a_read_repair(2, Free),
+    one_clock_passes_an_expiry(2, Free) finds FreedByOneClock,
+    the_clocks_of_one_site_pass_an_expiry(2, Free) finds FreedByOneSite,
+    a_write_is_retried_after_its_value_was_freed(2, Free) finds FreedWithoutReceipts,
+    a_value_is_freed_after_a_write_elsewhere(2, Lww),
 ];
 
 /// This many consecutive seeds play each plot once.
@@ -178,7 +187,11 @@ async fn the_puller_dies_during_a_fetch(stage: &SiteStage<'_>) -> Checked {
 /// Holds B's requests for changes before they reach A. B still reports its pull as `following`, until a request has
 /// timed out at each of A's URLs.
 async fn stop_polls(stage: &SiteStage<'_>) -> Checked<Gate> {
-    let changes = stage.block(B, A, Hold(Request(Changes)));
+    stop_polls_of(stage, B, A).await
+}
+
+async fn stop_polls_of(stage: &SiteStage<'_>, puller: usize, source: usize) -> Checked<Gate> {
+    let changes = stage.block(puller, source, Hold(Request(Changes)));
     stage.until("no request for changes is open", || changes.caught() > 0).await?;
     Ok(changes)
 }

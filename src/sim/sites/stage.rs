@@ -20,7 +20,7 @@ use starling_node::operation::{
     BucketPatch, Get, GetAnswer, Mutation, RequestOptions, Seen, Service, SiteError, TopologyError,
     Write,
 };
-use starling_protocol::causality::{Content, Record, Shown, Value};
+use starling_protocol::causality::{Content, Intent, Liveness, Record, Shown, Value};
 use starling_storage::Space;
 use starling_types::{KeyPath, Level};
 
@@ -101,6 +101,21 @@ impl SiteStage<'_> {
             };
             let mutation = Mutation { path, content, seen, conditions: Vec::new() };
             Some(node.write(Write::new(mutation, at_all())).await.ok()?.context)
+        })
+        .await
+    }
+
+    /// Writes a value with a `ttl`, as the clients do. A second call with the same value is a retry.
+    pub async fn put_expiring(&self, site: usize, value: ValueId, ttl: &str) -> Checked {
+        let lifespan = ttl.parse().expect("plots have valid ttls");
+        let intent = Some(Intent { key: value as u128, request: 0 });
+        self.request(site, "a write with a ttl", |node, path| async move {
+            let (content, conditions) = (content(value), Vec::new());
+            let mutation = Mutation { path, content, seen: Seen::Nothing, conditions };
+            node.write(Write { lifespan, intent, ..Write::new(mutation, at_all()) })
+                .await
+                .ok()
+                .map(drop)
         })
         .await
     }
@@ -263,6 +278,12 @@ impl SiteStage<'_> {
             .await
     }
 
+    /// Waits until no replica of a site has the bytes of a value.
+    pub async fn frees(&self, site: usize) -> Checked {
+        let is_freed = |record: &Record| !record.versions().is_empty() && !record.has_live_value();
+        self.until("a site has freed the value", || self.all_hold(site, is_freed)).await
+    }
+
     pub async fn purges(&self, site: usize) -> Checked {
         self.until("a site has purged", || self.all_hold(site, Record::is_absent)).await
     }
@@ -287,6 +308,11 @@ impl SiteStage<'_> {
     /// Checks P20, and that each remaining site shows exactly these values.
     pub async fn ends_with(&self, expected: &[ValueId]) -> Checked {
         p20::check(self.sites, AT_LAST).await?;
+        self.shows(expected).await
+    }
+
+    /// Checks that each remaining site shows exactly these values now.
+    pub async fn shows(&self, expected: &[ValueId]) -> Checked {
         for site in self.sites.members() {
             let shown: Vec<ValueId> = match self.get(site).await?.shown {
                 Shown::Nothing { .. } => Vec::new(),

@@ -110,6 +110,7 @@ impl<'a> Requested<'a> {
                 request_id: call.request_id.clone(),
                 freshness: Freshness {
                     is_unrepaired: false,
+                    has_expired: false,
                     session: None,
                     max_staleness_ms: asked.max_staleness_ms(kind)?,
                 },

@@ -1,9 +1,12 @@
-//! GET and HEAD of a key, which return 200, 300, 304 or 404.
+//! GET and HEAD of a key, which return 200, 206, 300, 304 or 404.
 
 use std::borrow::Cow;
 use std::time::Duration;
 
-use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED};
+use http::header::{
+    ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG,
+    LAST_MODIFIED,
+};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use tokio::time::Instant;
 
@@ -13,6 +16,7 @@ use crate::message::error::{Code, Failure};
 use crate::message::headers;
 use crate::message::parameters::{Kind, RawParameters, give, parse_wait};
 use crate::message::preconditions::{self, Both};
+use crate::message::range::{ByteRange, Validators};
 use crate::request::access::Reader;
 use crate::request::app::{App, Call};
 use crate::request::body::RequestBody;
@@ -49,25 +53,88 @@ pub async fn get(
         return Err(Failure::new(Code::InvalidParameter, detail));
     }
     let wait = parse_wait(wait.as_ref())?;
-    let conditions = preconditions::of_read(&head.headers)?;
+    let tags = preconditions::of_read(&head.headers)?;
     let terms = super::terms(app, call, &asked, Kind::Read, (&path.bucket, Some(&path.key)))?;
     let version = asked.version().map(str::to_owned);
-    let is_version = version.is_some();
+    let modified_since_s = preconditions::modified_since(&head.headers);
+    let conditions = Conditions { tags, modified_since_s, is_version: version.is_some() };
     let get = Get { path, version, with_bodies: !call.is_head(), terms };
     if !wait.is_zero() {
         return Box::pin(wait_for_change(app, call, body, (get, wait), &conditions)).await;
     }
-    let got = usage::read(app, call, get).await?;
-    respond(app, call, got, is_version, &conditions)
+    let got = read(app, call, get, &conditions).await?;
+    respond(app, call, got, &conditions)
 }
 
-/// Rereads a key until it has a value, or, with `If-None-Match`, until the status is not 304.
+/// The conditions of a read.
+struct Conditions<'a> {
+    tags: Both<'a>,
+    modified_since_s: Option<u64>,
+    /// The request names a version.
+    is_version: bool,
+}
+
+impl Conditions<'_> {
+    /// Whether the client has some state of the key.
+    fn may_be_known(&self) -> bool {
+        self.tags.1.is_some() || self.modified_since_s.is_some()
+    }
+
+    /// The ETag covers the whole set of versions, so a read with `?version=` gets it only if the key has no siblings.
+    fn tag_of_one(&self, got: &GetAnswer) -> Option<HeaderValue> {
+        (!self.is_version || got.siblings == 1).then(|| answer::etag(got.set, ""))
+    }
+
+    /// Like [`unmodified`], and also by the date.
+    fn is_known(&self, tag: Option<&HeaderValue>, got: &GetAnswer) -> Result<bool, Failure> {
+        let dates = self.modified_since_s.zip(identifying_date_s(got));
+        Ok(unmodified(&self.tags, tag, got)? || dates.is_some_and(|(since_s, it)| it <= since_s))
+    }
+
+    /// Whether the response needs a body that a read has left out.
+    fn lacks_body(&self, call: &Call<'_>, got: &GetAnswer) -> bool {
+        let tag = match &got.shown {
+            Shown::One(_) if got.left_out_bytes.is_some() => self.tag_of_one(got),
+            Shown::Siblings(_) => {
+                siblings::negotiate(&call.head.headers).map(|form| tag_of_siblings(got.set, form))
+            }
+            Shown::One(_) | Shown::Nothing { .. } => return false,
+        };
+        matches!(self.is_known(tag.as_ref(), got), Ok(false))
+    }
+}
+
+/// The date of the last change, in seconds since 1970, if no other value of the key can have had it.
+fn identifying_date_s(got: &GetAnswer) -> Option<u64> {
+    got.modified.filter(|_| !got.has_rivals).map(|modified| modified.dated_s)
+}
+
+/// Reads a key. If the client may have its value, a first read leaves out large bodies. An exact bucket has no value
+/// files, and each of its reads costs a round trip, so it is read once.
+async fn read(
+    app: &App,
+    call: &Call<'_>,
+    get: Get,
+    conditions: &Conditions<'_>,
+) -> Result<GetAnswer, OperationError> {
+    let is_exact = || app.service.bucket(&get.path.bucket).is_ok_and(|bucket| bucket.exact);
+    if get.with_bodies && conditions.may_be_known() && !is_exact() {
+        let first = app.service.get(Get { with_bodies: false, ..get.clone() }).await;
+        if !first.as_ref().is_ok_and(|got| conditions.lacks_body(call, got)) {
+            usage::note_read(app, call, &get.path, first.as_ref().ok());
+            return first;
+        }
+    }
+    usage::read(app, call, get).await
+}
+
+/// Rereads a key until it has a value, or, with a condition, until the status is not 304.
 async fn wait_for_change(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,
     (mut get, wait): (Get, Duration),
-    conditions: &Both<'_>,
+    conditions: &Conditions<'_>,
 ) -> Result<Answer, Failure> {
     if get.version.is_some() {
         let detail =
@@ -81,12 +148,12 @@ async fn wait_for_change(
     let reader = Reader::of(app, call, &get.path.bucket);
     loop {
         let is_last = patience.is_over();
-        let got = read_in_wait(app, call, &get, watch.needs_quorum()).await?;
+        let got = read_in_wait(app, call, &get, conditions, watch.needs_quorum()).await?;
         let shown = got.set;
-        let response = respond(app, call, got, false, conditions);
+        let response = respond(app, call, got, conditions);
         let is_news = match &response {
             Ok(answer) => answer.status() != StatusCode::NOT_MODIFIED,
-            Err(failure) => failure.code() != Code::NotFound || conditions.1.is_some(),
+            Err(failure) => failure.code() != Code::NotFound || conditions.may_be_known(),
         };
         if is_news || is_last {
             return response;
@@ -104,17 +171,18 @@ async fn read_in_wait(
     app: &App,
     call: &Call<'_>,
     get: &Get,
+    conditions: &Conditions<'_>,
     needs_quorum: bool,
 ) -> Result<GetAnswer, Failure> {
     if needs_quorum && get.terms.level.is_some_and(|level| level != Level::Quorum) {
         let deadline =
             Instant::now() + get.terms.deadline.saturating_duration_since(Instant::now()) / 2;
         let terms = RequestOptions { level: Some(Level::Quorum), deadline, ..get.terms.clone() };
-        if let Ok(got) = usage::read(app, call, Get { terms, ..get.clone() }).await {
+        if let Ok(got) = read(app, call, Get { terms, ..get.clone() }, conditions).await {
             return Ok(got);
         }
     }
-    Ok(usage::read(app, call, get.clone()).await?)
+    Ok(read(app, call, get.clone(), conditions).await?)
 }
 
 /// Builds the response from a read's result.
@@ -122,21 +190,18 @@ fn respond(
     app: &App,
     call: &Call<'_>,
     mut got: GetAnswer,
-    is_version: bool,
-    conditions: &Both<'_>,
+    conditions: &Conditions<'_>,
 ) -> Result<Answer, Failure> {
-    let bytes = usage::value_bytes(&got.shown);
+    let mut bytes = usage::value_bytes(&got.shown);
     let shown = std::mem::replace(&mut got.shown, Shown::Nothing { deleted: false });
     let mut answer = match shown {
         Shown::Nothing { deleted } => return Err(not_found(deleted, got)),
-        Shown::One(version) => {
-            // The ETag covers the whole set of versions, so a read with `?version=` gets it only if the key has no
-            // siblings.
-            let tag = (!is_version || got.siblings == 1).then_some(got.set);
-            one(version, tag, conditions, &got)?
-        }
+        Shown::One(version) => one(call, version, conditions, &got)?,
         Shown::Siblings(versions) => several(call, &versions, conditions, &got, app)?,
     };
+    if answer.status() == StatusCode::PARTIAL_CONTENT {
+        bytes = answer.body().len();
+    }
     if call.may_be_limited && !call.is_head() && answer.status() != StatusCode::NOT_MODIFIED {
         usage::charge_bytes(app, call, &call.key_path()?.bucket, bytes);
     }
@@ -171,47 +236,58 @@ pub fn not_found(deleted: bool, got: GetAnswer) -> Failure {
 }
 
 fn one(
+    call: &Call<'_>,
     version: Version,
-    set: Option<EtagSet>,
-    conditions: &Both<'_>,
+    conditions: &Conditions<'_>,
     got: &GetAnswer,
 ) -> Result<Answer, Failure> {
-    let tag = set.map(|set| answer::etag(set, ""));
-    let mut answer = match unmodified(conditions, tag.as_ref(), got)? {
-        true => not_modified(),
-        false => Answer::new(Payload::default()),
-    };
-    let is_whole = answer.status() == StatusCode::OK;
+    let tag = conditions.tag_of_one(got);
+    let is_known = conditions.is_known(tag.as_ref(), got)?;
+    let validators = Validators { etag: tag.as_ref(), date_s: identifying_date_s(got) };
+    let range = ByteRange::of(&call.head.headers, &validators).filter(|_| !call.is_head());
+    let mut answer = if is_known { not_modified() } else { Answer::new(Payload::default()) };
     let headers = answer.headers_mut();
     headers.reserve(20);
     headers.insert(headers::VERSION.clone(), answer::version(version.dot()));
     if let Some(tag) = tag {
         headers.insert(ETAG, tag);
     }
-    if is_whole {
-        put_date(headers, got);
-        match version.into_content() {
-            Content::Value(value) => {
-                put_metadata(headers, &value);
-                match got.left_out_bytes {
-                    None => *answer.body_mut() = Payload::from(value.body),
-                    Some(bytes) => {
-                        headers.insert(CONTENT_LENGTH, HeaderValue::from(bytes));
-                    }
-                }
-            }
-            Content::Tombstone => {
-                headers.insert(headers::DELETED.clone(), HeaderValue::from_static("true"));
-            }
-        }
+    if is_known {
+        return Ok(answer);
     }
+    put_date(headers, got);
+    let Content::Value(mut value) = version.into_content() else {
+        headers.insert(headers::DELETED.clone(), HeaderValue::from_static("true"));
+        return Ok(answer);
+    };
+    put_metadata(headers, &value);
+    headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    if let Some(bytes) = got.left_out_bytes {
+        headers.insert(CONTENT_LENGTH, HeaderValue::from(bytes));
+        return Ok(answer);
+    }
+    if let Some(range) = range
+        && let Some((part, content_range)) = range.select(value.body.len())?
+    {
+        headers.insert(CONTENT_RANGE, content_range);
+        *answer.status_mut() = StatusCode::PARTIAL_CONTENT;
+        value.body = value.body.slice(part);
+    }
+    *answer.body_mut() = Payload::from(value.body);
     Ok(answer)
+}
+
+fn tag_of_siblings(set: EtagSet, form: Form) -> HeaderValue {
+    match form {
+        Form::Json => answer::etag(set, ".j"),
+        Form::Multipart => answer::etag(set, ".m"),
+    }
 }
 
 fn several(
     call: &Call<'_>,
     versions: &[Version],
-    conditions: &Both<'_>,
+    conditions: &Conditions<'_>,
     got: &GetAnswer,
     app: &App,
 ) -> Result<Answer, Failure> {
@@ -220,12 +296,8 @@ fn several(
         let failure = Failure::new(Code::NotAcceptable, detail).with_context(&got.context);
         return Err(failure.with_answers(got.reached.clone(), got.epoch));
     };
-    let suffix = match form {
-        Form::Json => ".j",
-        Form::Multipart => ".m",
-    };
-    let tag = answer::etag(got.set, suffix);
-    let mut answer = if unmodified(conditions, Some(&tag), got)? {
+    let tag = tag_of_siblings(got.set, form);
+    let mut answer = if conditions.is_known(Some(&tag), got)? {
         not_modified()
     } else if call.is_head() {
         Answer::new(Payload::default())

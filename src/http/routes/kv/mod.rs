@@ -45,7 +45,12 @@ pub fn terms(
         sloppy: terms.sloppy,
         deadline: call.started + terms.timeout,
         request_id: call.request_id.clone(),
-        freshness: Freshness { session, max_staleness_ms, is_unrepaired: false },
+        freshness: Freshness {
+            session,
+            max_staleness_ms,
+            is_unrepaired: false,
+            has_expired: false,
+        },
     })
 }
 

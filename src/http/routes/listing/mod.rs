@@ -72,11 +72,11 @@ pub async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let mut own = |name: &str, is_header, text| options.take(name, is_header, text);
     let (query, kind) = (head.uri.query(), Kind::List);
     let level = parameters::RawParameters::collect_beside(query, &head.headers, kind, &mut own)?;
-    let (ListOptions { selection, limit, with_values, cursor }, is_unrepaired) =
-        options.parse(bucket)?;
+    let (ListOptions { selection, limit, with_values, cursor }, flags) = options.parse(bucket)?;
     app.authorize_keys(call, &selection.prefix)?;
     let mut terms = kv::terms(app, call, &level, kind, (&selection.bucket, None))?;
-    terms.freshness.is_unrepaired = is_unrepaired;
+    terms.freshness.is_unrepaired = flags.is_unrepaired;
+    terms.freshness.has_expired = flags.has_expired;
     respond(
         app,
         call,

@@ -84,6 +84,7 @@ impl<'a> Options<'a> {
 #[derive(Debug, Default)]
 pub struct KeyOptions<'a> {
     unrepaired: Option<Given<'a>>,
+    expired: Option<Given<'a>>,
     others: Options<'a>,
 }
 
@@ -98,18 +99,37 @@ impl<'a> KeyOptions<'a> {
                 let name = if is_header { "Starling-Unrepaired" } else { "unrepaired" };
                 give(&mut self.unrepaired, name, Cow::Borrowed(text)).map(|()| true)
             }
+            "expired" if !is_header => {
+                give(&mut self.expired, "expired", Cow::Borrowed(text)).map(|()| true)
+            }
             _ => self.others.take(name, is_header, text),
         }
     }
 
-    /// Parses the options. The flag is `unrepaired`.
+    /// Parses the options.
     ///
     /// # Errors
     /// `invalid-parameter`.
-    pub fn parse(&self, bucket: Bucket) -> Result<(ListOptions, bool), Failure> {
-        let is_unrepaired = self.unrepaired.as_ref().map(parse_flag).transpose()?;
-        Ok((self.others.parse(bucket)?, is_unrepaired.unwrap_or_default()))
+    pub fn parse(&self, bucket: Bucket) -> Result<(ListOptions, KeyFlags), Failure> {
+        let is_set = |given: &Option<Given<'_>>| given.as_ref().map_or(Ok(false), parse_flag);
+        let flags = KeyFlags {
+            is_unrepaired: is_set(&self.unrepaired)?,
+            has_expired: is_set(&self.expired)?,
+        };
+        let options = self.others.parse(bucket)?;
+        if flags.has_expired && options.with_values {
+            let detail = "expired does not go with values, because an expired value can't be read; leave one of them out";
+            return Err(Failure::new(Code::InvalidParameter, detail));
+        }
+        Ok((options, flags))
     }
+}
+
+/// The options that only a list of keys has.
+#[derive(Debug)]
+pub struct KeyFlags {
+    pub is_unrepaired: bool,
+    pub has_expired: bool,
 }
 
 /// The unparsed options of an index query. Here `prefix`, `start` and `end` apply to an indexed field instead of the

@@ -65,6 +65,9 @@ fn key_path(id: &str, key: &str) -> Value {
         "Version",
         "IfMatch",
         "IfNoneMatch",
+        "IfModifiedSince",
+        "Range",
+        "IfRange",
         "RequestId",
     ]);
     let wait = "How long to wait for a value, up to 50s. With If-None-Match: for another ETag, or for the value to go";
@@ -74,7 +77,7 @@ fn key_path(id: &str, key: &str) -> Value {
         &format!("get{id}"),
         "Read a key",
         read,
-        with_errors(kv_read(), &[400, 404, 405, 406, 408, 409, 412, 429, 500, 501, 503, 504]),
+        with_errors(kv_read(), &[400, 404, 405, 406, 408, 409, 412, 416, 429, 500, 501, 503, 504]),
     ));
     let write = write_parameters(key);
     path.insert("put".into(), put(id, write.clone()));
@@ -126,7 +129,8 @@ fn put(id: &str, write: Value) -> Value {
         with_errors(kv_write(), &[400, 405, 408, 409, 412, 413, 422, 429, 500, 501, 503, 504, 507]),
     );
     if let Some(parameters) = put["parameters"].as_array_mut() {
-        let more = ["Ttl", "TtlHeader", "ContentEncoding", "Meta", "Yield"];
+        let more =
+            ["Ttl", "TtlHeader", "ContentEncoding", "ContentDigest", "ContentMd5", "Meta", "Yield"];
         parameters.extend(more.map(parameter));
     }
     put["requestBody"] = body(

@@ -39,6 +39,10 @@ fn list() -> Value {
             "name": "unrepaired", "in": "query", "schema": {"enum": ["true", "false"], "default": "false"},
             "description": "Don't wait for read repair, which full disks refuse. A later read may then return older data"
         }));
+        parameters.push(json!({
+            "name": "expired", "in": "query", "schema": {"enum": ["true", "false"], "default": "false"},
+            "description": "Also list the keys whose values have expired and still take space. Not with values"
+        }));
     }
     let responses =
         with_errors(pages_of("The keys that have values"), &[400, 405, 409, 429, 500, 503, 504]);

@@ -105,11 +105,17 @@ pub fn kv_read() -> Value {
         "ETag",
         "Last-Modified",
         "Content-Encoding",
+        "Accept-Ranges",
     ];
     json!({
         "200": {
             "description": "The value, with the Content-Type that it was stored with, whichever that is",
             "headers": kv_headers(&value_headers),
+            "content": {"application/octet-stream": {"schema": bytes()}}
+        },
+        "206": {
+            "description": "The bytes of the value that Range names",
+            "headers": kv_headers(&[&value_headers[..], &["Content-Range"]].concat()),
             "content": {"application/octet-stream": {"schema": bytes()}}
         },
         "300": {
@@ -126,7 +132,7 @@ pub fn kv_read() -> Value {
             }
         },
         "304": {
-            "description": "The client has this already: If-None-Match names it",
+            "description": "The client has this already, by If-None-Match or If-Modified-Since",
             "headers": kv_headers(&["Starling-Siblings", "Starling-Staleness", "ETag"])
         }
     })
@@ -178,6 +184,7 @@ fn error_headers(status: u16) -> Vec<&'static str> {
         405 => &["Allow"],
         409 => &["Starling-Context"],
         412 => &["Starling-Context", "ETag", "Starling-Acks", "Starling-Epoch"],
+        416 => &["Content-Range"],
         429 | 507 => &["Retry-After"],
         503 => &["Retry-After", "Starling-Acks", "Starling-Epoch"],
         504 => &["Starling-Context", "Starling-Acks", "Starling-Epoch"],
@@ -352,7 +359,7 @@ fn flags() -> [(&'static str, Value); 7] {
     ]
 }
 
-fn request_headers() -> [(&'static str, Value); 10] {
+fn request_headers() -> [(&'static str, Value); 15] {
     let header = |name: &str, description: &str| {
         let schema = json!({"type": "string"});
         json!({"name": name, "in": "header", "description": description, "schema": schema})
@@ -409,6 +416,32 @@ fn request_headers() -> [(&'static str, Value); 10] {
             ),
         ),
         (
+            "IfModifiedSince",
+            header(
+                "If-Modified-Since",
+                "The Last-Modified of an earlier response. Ignored beside If-None-Match, and for a key with concurrent versions",
+            ),
+        ),
+        (
+            "Range",
+            header(
+                "Range",
+                "One range of bytes, such as bytes=0-99, bytes=100- or bytes=-100. Ignored for HEAD, several ranges and siblings",
+            ),
+        ),
+        (
+            "IfRange",
+            header(
+                "If-Range",
+                "An ETag or a Last-Modified: if the value is another one, it is sent whole",
+            ),
+        ),
+        (
+            "ContentDigest",
+            header("Content-Digest", "The body's digest, as sha-256=:BASE64: or sha-512=:BASE64:"),
+        ),
+        ("ContentMd5", header("Content-MD5", "The body's MD5 digest, in base64 or hex")),
+        (
             "RequestId",
             header("Starling-Request-Id", "1 to 128 of A-Z a-z 0-9 . _ -; also X-Request-Id"),
         ),
@@ -445,6 +478,11 @@ pub fn shared_headers() -> Value {
             "When the key was changed last. A write in the same second as the previous one is dated a second later",
         ),
         ("Content-Encoding", "As stored"),
+        ("Accept-Ranges", "bytes"),
+        (
+            "Content-Range",
+            "The bytes that are sent, or * if there are none, and the value's length",
+        ),
         ("Retry-After", "Whole seconds"),
         ("Allow", "The methods that the path takes"),
         ("WWW-Authenticate", "How to authenticate (RFC 6750)"),

@@ -30,7 +30,9 @@ use crate::operation::{List, ListAnswer, ListError, ListedKey};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Part;
 use starling_protocol::causality::TokenKey;
-use starling_protocol::causality::{BodyLengths, ContextToken, Liveness, Record, Shown};
+use starling_protocol::causality::{
+    BodyLengths, ContextToken, EXPIRED_AT_ONCE_MS, Liveness, Record, Shown,
+};
 use starling_protocol::cluster::groups::partition_of_group;
 use starling_protocol::listing::{Cursor, CursorError, FoundRecord, ListSteps, MergedPage, merge};
 use starling_protocol::operation::OperationError;
@@ -278,6 +280,8 @@ impl Coordinator {
         mut lengths: BodyLengths,
     ) -> Option<ListedKey> {
         let _parsing = self.runtime.memory.to_parse(layout.memory_to_show(path, record)).await;
+        // Only deleted documents have expired at that time.
+        let time_ms = if list.terms.freshness.has_expired { EXPIRED_AT_ONCE_MS } else { time_ms };
         let view = RecordView::of(record, self.layout.read_policy(layout, &path.bucket), time_ms);
         if matches!(view.shown, Shown::Nothing { .. }) {
             return None;

@@ -17,7 +17,11 @@ impl Paging<'_> {
         layout: &Arc<Layout>,
         position: Position,
     ) -> Position {
-        if position.bound.is_none() || self.deleted_in_a_row < self.steps.least_records {
+        // Replicas skip expired values too.
+        if position.bound.is_none()
+            || self.deleted_in_a_row < self.steps.least_records
+            || self.list.terms.freshness.has_expired
+        {
             return position;
         }
         self.deleted_in_a_row = 0;

@@ -44,6 +44,8 @@ pub struct Facts {
     pub files: Vec<(NodeId, String)>,
     /// Nodes whose disks have no room.
     pub full: Vec<NodeId>,
+    /// The most bytes that the expired values of one bucket take on one of those nodes.
+    pub expired: Option<(Bucket, u64)>,
     /// Nodes whose disks fail or hang.
     pub failing: Vec<NodeId>,
     /// The running transition.

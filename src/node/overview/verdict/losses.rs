@@ -1,6 +1,6 @@
 //! Situations in which data may be at risk, or can't be reached.
 
-use super::troubles::{REFILLED, SEND_LOST_AWAY, take_back};
+use super::troubles::{REFILLED, SEND_LOST_AWAY, name_expired, take_back};
 use super::words::{are, count, list};
 use super::{Facts, Finding, UNREACHED};
 use crate::disk::alarms::LASTING_ALARMS;
@@ -158,7 +158,7 @@ pub fn disks_full(facts: &Facts) -> Option<Finding> {
     } else {
         "The nodes' logs have the error. Start any node that is down. Unless a disk hangs, check the free space, and the owner of the data directory (`chown -R`)."
     };
-    Some(finding.because(why).advise("The disks", text, None))
+    Some(name_expired(finding.because(why).advise("The disks", text, None), facts))
 }
 
 pub fn damaged_keys(facts: &Facts) -> Option<Finding> {

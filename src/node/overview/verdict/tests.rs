@@ -180,6 +180,13 @@ fn a_disk_that_takes_no_writes_is_named() {
     let sentence = "Writes are refused. Free the disks of node-2 and node-3.";
     let view = check(&facts, Severity::Bad, code, sentence);
     assert!(view.why.contains("1024 partitions") && view.also.is_empty(), "{view:?}");
+
+    facts.expired = Some((Bucket::new("cache").expect("valid"), 2_000_000_000));
+    let view = format!("{:?}", check(&facts, Severity::Bad, code, sentence));
+    assert!(
+        view.contains("2.0 GB in bucket cache") && view.contains("bucket clear cache"),
+        "{view}"
+    );
 }
 
 #[test]

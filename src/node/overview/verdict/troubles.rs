@@ -1,7 +1,7 @@
 //! Situations in which all data is safe, and someone should do something.
 
 use super::losses::are_emptied_to_blame;
-use super::words::{are, count, list};
+use super::words::{are, count, list, size};
 use super::{Facts, Finding, TOO_FEW};
 use crate::view::Severity;
 use starling_types::NodeId;
@@ -27,7 +27,19 @@ pub fn writes_refused(facts: &Facts) -> Option<Finding> {
     let act = format!("{} {refuse} writes: {what} {disk}.", list(nodes, "and"));
     let finding = Finding::new(Severity::Warn, "writes-refused", facts.data(), act);
     let why = "Writes go on as long as the other replicas of a partition are a quorum.";
-    Some(finding.because(why).advise("The disk", text, None))
+    Some(name_expired(finding.because(why).advise("The disk", text, None), facts))
+}
+
+/// Adds the expired values to the advice for a full disk.
+pub fn name_expired(finding: Finding, facts: &Facts) -> Finding {
+    let Some((bucket, bytes)) = &facts.expired else { return finding };
+    let text = format!(
+        "They take {} in bucket {bucket}. They are freed within minutes if the bucket has two or more replicas and no \
+         `changes`, and otherwise after gc_grace. All its replicas have to be up. This command frees them now, and \
+         also deletes the bucket's live keys.",
+        size(*bytes)
+    );
+    finding.advise("Expired values", &text, Some(format!("starling bucket clear {bucket} --yes")))
 }
 
 pub fn node_down(facts: &Facts) -> Option<Finding> {

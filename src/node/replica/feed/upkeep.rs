@@ -217,8 +217,9 @@ impl FeedUpkeep {
             let _guard = locks.lock_all(std::iter::empty()).await;
             let Some(id) = next_unused() else { break };
             let (mut batch, (start, end)) = (Batch::default(), FeedRows(id).all());
-            batch.delete_range(Space::Changes, start, end);
+            batch.delete_range(Space::Changes, start.clone(), end.clone());
             disk.commit(batch, Syncing::Later).await?;
+            disk.store.note_dropped(Space::Changes, vec![KeyRange::new(start, end)]);
             feeds.remove(id);
             self.timers.set(id, None);
             self.withdrawals.remove(&id);

@@ -228,8 +228,9 @@ impl IndexWork<'_> {
                 bucket.map_or(&[][..], |it| ordinary_indexes(&present.state.features, &it));
             if in_use.iter().all(|index| index.id != id) {
                 let (mut batch, (start, end)) = (Batch::default(), IndexRows(id).all());
-                batch.delete_range(Space::Index, start, end);
+                batch.delete_range(Space::Index, start.clone(), end.clone());
                 disk.commit(batch, Syncing::Later).await?;
+                disk.store.note_dropped(Space::Index, vec![KeyRange::new(start, end)]);
                 let mut state = indexes.state.lock();
                 state.builds.remove(&id);
                 state.undeclared.remove(&id);

@@ -46,6 +46,11 @@ impl StoredBytes {
         size
     }
 
+    /// All bytes, whether they still count or not.
+    pub fn total(&self) -> u64 {
+        self.at(0)
+    }
+
     /// The bytes that count at this time.
     pub(super) fn at(&self, now_ms: u64) -> u64 {
         let live = &self.expiring[self.expired_entries(now_ms)..];

@@ -5,9 +5,11 @@ use bytes::Bytes;
 use super::{PAGE, Trees};
 use crate::disk::directory::DirectoryError;
 use crate::layout::Place;
+use crate::replica::Replica;
 use crate::replica::locks::KeyGuard;
 use crate::replica::tree_entry::{
-    Deleted, TreeEntry, TreeEntryChange, decode_digest, decode_digest_with_drop, encode_digest,
+    Dates, Deleted, DeletedKind, TreeEntry, TreeEntryChange, decode_digest,
+    decode_digest_with_drop, encode_digest,
 };
 use starling_protocol::causality::Summary;
 use starling_protocol::merkle::{LeafIndex, Shape};
@@ -51,10 +53,23 @@ impl Trees {
         if let Some(old_key) = old_key.filter(|old_key| Some(old_key) != key.as_ref()) {
             batch.delete(Space::Deletes, old_key);
         }
-        if let (Some(key), Some((kind, digest))) = (key, after.deleted()) {
-            let deleted = Deleted { kind, digest, since_ms: self.runtime.time().now_ms() };
-            batch.put(Space::Deletes, key, deleted.encode());
+        let has_expiry = before.expiry_ms().or(after.expiry_ms()).is_some();
+        let is_freed = has_expiry && self.layout.frees_expired(&place.path.bucket);
+        if is_freed && let Some(old_key) = before.expiry_key(place) {
+            batch.delete(Space::Deletes, old_key);
         }
+        let (Some(key), Some((kind, digest))) = (key, after.deleted()) else { return };
+        let mut deleted = Deleted { kind, digest, since_ms: self.runtime.time().now_ms() };
+        if is_freed && after.expiry_ms().is_some() {
+            match after.expiry_key(place) {
+                Some(key) => {
+                    let expiring = Deleted { kind: DeletedKind::Expiring, ..deleted };
+                    batch.put(Space::Deletes, key, expiring.encode());
+                }
+                None => deleted.kind = DeletedKind::DatedByExpiry,
+            }
+        }
+        batch.put(Space::Deletes, key, deleted.encode());
     }
 
     /// Lists the keys of some leaves whose encoded paths are in a range.
@@ -195,7 +210,7 @@ impl Trees {
         }
         Ok(match (digest, deleted) {
             (Some(digest), None) => match self.date_in_indexes(place, digest, record).await? {
-                Some(from_ms) => TreeEntry::Dated(digest, from_ms),
+                Some(dates) => TreeEntry::Dated(digest, dates),
                 None => TreeEntry::Live(digest),
             },
             (Some(digest), Some(_)) => TreeEntry::Tombstones(digest),
@@ -204,18 +219,18 @@ impl Trees {
         })
     }
 
-    /// The date under which a key's record is indexed, if any.
+    /// The dates under which a key's record is indexed, if any.
     async fn date_in_indexes(
         &self,
         place: &Place,
         digest: u64,
         record: Option<TreeEntry>,
-    ) -> Result<Option<u64>, ReadError> {
+    ) -> Result<Option<Dates>, ReadError> {
         let record = record.filter(|record| record.in_tree() == Some(digest));
-        if let Some(TreeEntry::Dated(_, from_ms)) = record {
-            let key = dated_key(from_ms, place.key());
+        if let Some(TreeEntry::Dated(_, dates)) = record {
+            let key = dated_key(dates.from_ms, place.key());
             let noted = self.disk.store.get(Space::Deletes, key).await?;
-            return Ok(noted.map(|_| from_ms));
+            return Ok(noted.map(|_| dates));
         }
         if record.is_some() {
             return Ok(None);
@@ -223,11 +238,30 @@ impl Trees {
         // Damage: the indexes describe a different record. Its date is unknown, so scan for it.
         let mut cursor = self.disk.store.cursor(Space::Deletes, dated_of(place.vnode));
         while let Some(entries) = cursor.next_page(PAGE).await? {
-            let mut noted = entries.iter().filter_map(|(key, _)| parse_noted_key(key).ok());
+            let of_purges = entries.iter().filter(|(_, value)| !Deleted::is_expiring(value));
+            let mut noted = of_purges.filter_map(|(key, _)| parse_noted_key(key).ok());
             if let Some(noted) = noted.find(|noted| noted.path == place.path) {
-                return Ok(Some(noted.from_ms));
+                return Ok(Some(Dates { from_ms: noted.from_ms, expiry_ms: 0 }));
             }
         }
         Ok(None)
+    }
+}
+
+impl Replica {
+    /// Removes an entry of the kind [`DeletedKind::Expiring`], unless it belongs to its key's record.
+    pub async fn remove_stale_expiry(&self, place: &Place, entry: Bytes) {
+        let _guard = self.locks.lock(place.key()).await;
+        let stored = self.disk.store.get(Space::Deletes, entry.clone()).await.ok().flatten();
+        if !stored.is_some_and(|value| Deleted::is_expiring(&value))
+            || self.tree_entry(place).await.is_none_or(|held| held.has_entry(place, &entry))
+        {
+            return;
+        }
+        let mut batch = Batch::default();
+        batch.delete(Space::Deletes, entry);
+        if let Err(error) = self.disk.commit(batch, Syncing::Later).await {
+            tracing::warn!(key = ?place.path, %error, "could not remove the date of a former value");
+        }
     }
 }

@@ -88,7 +88,7 @@ impl DeletedCounts {
             DeletedKind::Tombstones => self.tombstones += by,
             DeletedKind::Husk => self.husks += by,
             // A dated entry does not show whether the key still has a live value. The census counts these keys instead.
-            DeletedKind::Dated => {}
+            DeletedKind::Dated | DeletedKind::DatedByExpiry | DeletedKind::Expiring => {}
         }
     }
 

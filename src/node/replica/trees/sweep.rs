@@ -159,7 +159,8 @@ impl Sweep<'_> {
         let Replica { runtime, disk, .. } = &**self.replica;
         let range =
             if space == Space::Trees { vnode_range(self.vnode) } else { dated_of(self.vnode) };
-        let (mut cursor, mut pace) = (disk.store.cursor(space, range), Pace::new(runtime, 0));
+        let (mut cursor, mut pace) =
+            (disk.store.cursor(space, range.clone()), Pace::new(runtime, 0));
         let prefix = vnode_key(self.vnode);
         let record_key = |entry: &Bytes, bucket: &Bucket| {
             let path = match space {
@@ -183,6 +184,7 @@ impl Sweep<'_> {
             }
             ensure!(!runtime.phase.borrow().is_over(), "the node is stopping");
         }
+        disk.store.note_dropped(space, vec![range]);
         Ok(())
     }
 
@@ -207,7 +209,7 @@ impl Sweep<'_> {
             let _guard = replica.locks.lock_all(entries.iter().map(|(_, key)| &key[..])).await;
             sweep.refuse_after_failure()?;
             let records = bucket_range(vnode, &bucket);
-            let first = replica.disk.store.scan(Space::Records, records, ScanLimit::ONE).await?;
+            let first = replica.disk.store.scan(Space::Outlines, records, ScanLimit::ONE).await?;
             let has_records = !first.entries.is_empty()
                 && !replica.runtime.instruments.has(PlantedBug::NewDigestsSwept);
             if has_records {
@@ -232,7 +234,7 @@ impl Sweep<'_> {
             // The scrub corrects the entries of a record that can't be read.
             (_, None) => true,
             (Space::Trees, Some(present)) => present.in_tree().is_some(),
-            (_, Some(present)) => present.entry_key(&place).as_ref() == Some(entry),
+            (_, Some(present)) => present.has_entry(&place, entry),
         })
     }
 

@@ -154,3 +154,28 @@ fn a_record_that_holds_a_live_value_is_not_stripped() {
     let mut behind = record.clone();
     assert!(behind.merge(&husk).changed && behind == husk, "a husk spreads by merging");
 }
+
+#[test]
+fn a_freed_value_wins_over_its_bytes_without_an_alarm_and_hides_no_rival() {
+    use crate::causality::{Liveness, New, Resolve};
+    use starling_types::HlcStamp;
+
+    let expiring = |by: u64, expires_ms: u64| {
+        let (mut record, new) = (Record::absent(), New { expires_ms, ..super::value("v").into() });
+        record.update(&Context::new(), new, HlcStamp::new(by, 0), super::actor(by), 0);
+        record
+    };
+    // The expiry is part of the checksum, so this covers both orders of the checksums.
+    for expires_ms in 10..40 {
+        let (value, rival) = (expiring(1, expires_ms), expiring(2, 0));
+        let freed = value.freed();
+        assert_eq!((freed.value_bytes(), &freed), (0, &*value.at(expires_ms)));
+        assert_eq!(freed.freed(), freed);
+        for (mut one, other) in [(value.clone(), &freed), (freed.clone(), &value)] {
+            assert!(one.merge(other).alarms.is_empty());
+            assert_eq!(one, freed);
+            assert!(one.merge(&rival).changed && one.shows_value(Resolve::Lww));
+            assert_eq!(one.last_expiry_ms(), None);
+        }
+    }
+}
