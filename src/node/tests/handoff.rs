@@ -149,16 +149,17 @@ async fn a_sloppy_read_counts_fallbacks() {
     let first = (1..=5).find(|i| id(*i) == replicas[0]).expect("one of five");
     down.iter().for_each(|i| world.crash(*i));
     world.settle().await;
-    world.put(first, &key, "v").sloppy().ok().await;
+    let value = "v".repeat(5_000);
+    world.put(first, &key, &value).sloppy().ok().await;
     let strict = world.get_at(first, &key, Level::Quorum).await;
     assert!(matches!(strict, Err(OperationError::Unavailable(_))), "{strict:?}");
     let mut get = reading(&key, Level::All);
     get.terms.sloppy = Some(true);
     let sloppy = world.read(first, get.clone()).await.expect("others stand in");
-    assert_eq!((values_of(&sloppy), sloppy.reached.acks.got), (vec!["v".to_owned()], 3));
+    assert_eq!((values_of(&sloppy), sloppy.reached.acks.got), (vec![value], 3));
     // One fallback lacks the record. Reads do not repair fallbacks, so the HEAD still does not have to fetch the value.
     let head = world.read(first, Get { with_bodies: false, ..get }).await.expect("as before");
-    assert_eq!((head.left_out_bytes, head.reached.acks.got), (Some(1), 3));
+    assert_eq!((head.left_out_bytes, head.reached.acks.got), (Some(5_000), 3));
 }
 
 #[tokio::test(start_paused = true)]
