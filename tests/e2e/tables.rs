@@ -372,3 +372,38 @@ async fn a_csv_export_is_imported_with_the_same_values() {
     let (_, said) = node.ends(0, &["export", &described.bucket, "--format", "csv"]).await;
     assert!(said.contains("left out the metadata or content encoding of 1 value"), "{said}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_table_that_can_be_read_in_two_ways_gets_a_warning_that_names_the_option() {
+    let mut node = Importer::start().await;
+    let table = "id,note\n1,plain\n2,27\\\" screen\n";
+    let guessed = node.import(0, table, BY_ID).await;
+    guessed.assert_says("line 3 has \\\"");
+    guessed.assert_says("--escape backslash");
+    assert_eq!(guessed.row("2")["note"], "27\\\" screen");
+    for (escape, note) in [("backslash", "27\" screen"), ("none", "27\\\" screen")] {
+        let named = node.import(0, table, &["--key", "id", "--escape", escape]).await;
+        assert_eq!(named.row("2")["note"], note);
+        assert!(!named.stderr.contains("--escape"), "{}", named.stderr);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_json_of_etcdctl_is_imported_under_its_decoded_keys() {
+    let mut node = Importer::start().await;
+    let keys = [
+        json!({"key": "L3dlYi9wb3J0", "create_revision": 2, "mod_revision": 2, "version": 1, "value": "ODA4MA=="}),
+        json!({"key": "/w==", "create_revision": 3, "mod_revision": 3, "version": 1, "lease": 7}),
+    ];
+    let response = |keys: &[Value]| {
+        let header = json!({"cluster_id": 1, "member_id": 2, "revision": 3, "raft_term": 2});
+        json!({"header": header, "kvs": keys, "count": keys.len()}).to_string()
+    };
+    for file in [response(&keys), format!("{}\n{}\n", keys[0], keys[1])] {
+        let imported = node.import(0, file, &[]).await;
+        assert_eq!(imported.keys(), "/web/port|_w");
+        assert_eq!(imported.entries["/web/port"]["text"], "8080");
+    }
+    node.import(2, response(&keys), &["--key", "key"]).await.assert_says("leave out --key");
+    node.import(1, response(&keys[1..]), &[]).await.assert_says("--keys-only");
+}

@@ -37,6 +37,7 @@ pub(crate) use self::present::Replacing;
 use self::progress::{Progress, Target};
 pub(super) use self::reading::FoundEntry;
 use self::reading::{About, FileReading, Opened};
+use self::table::backslashes::Escape;
 use self::table::numbers::DecimalMark;
 use self::table::typed::ColumnTypes;
 pub(super) use self::tally::counted;
@@ -50,7 +51,7 @@ use super::site;
 use crate::output::tell;
 use starling_types::{Bucket, Level};
 
-/// Writes the keys of a file into a bucket: an export of Starling (in any format) or Consul, or with `--key` a table
+/// Writes the keys of a file into a bucket: an export of Starling (in any format), Consul or etcd, or with `--key` a table
 /// (CSV, Excel) or JSON objects, also of MongoDB and DynamoDB. Files may be compressed. Existing values of these keys
 /// are replaced. An import that was interrupted continues when it is started again.
 #[derive(Args, Debug)]
@@ -82,6 +83,9 @@ pub(super) struct ImportArgs {
     /// The encoding of a file that is not UTF-8, such as windows-1250, shift_jis or macintosh
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static Encoding>,
+    /// How a CSV file writes a quote within a cell. Needed only if the file can be read in both ways
+    #[arg(long, value_name = "HOW", requires = "key")]
+    escape: Option<Escape>,
     /// Begin with the first key, even if a part was imported already
     #[arg(long)]
     fresh: bool,
@@ -116,7 +120,13 @@ impl ImportArgs {
             booleans: &self.boolean,
             decimal_mark: self.decimal_mark,
         };
-        About { keys: &self.key, types, sheet: self.sheet.as_deref(), encoding: self.encoding }
+        About {
+            keys: &self.key,
+            types,
+            sheet: self.sheet.as_deref(),
+            encoding: self.encoding,
+            escape: self.escape,
+        }
     }
 }
 

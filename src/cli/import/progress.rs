@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::present::Replacing;
 use super::reading::{About, KEY_SEPARATOR};
+use super::table::backslashes::Escape;
 use starling_types::Bucket;
 
 /// How often the progress is saved.
@@ -34,6 +35,8 @@ struct KeptProgress {
     sheet: Option<String>,
     #[serde(default)]
     encoding: Option<String>,
+    #[serde(default)]
+    escape: Option<Escape>,
     /// The flags for the types of columns.
     #[serde(default)]
     types: String,
@@ -75,7 +78,7 @@ impl Progress {
             let about = path.metadata().ok()?;
             let modified = about.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
             let (bytes, modified_ms) = (about.len(), modified.as_millis());
-            let About { keys, types, sheet, encoding } = target.about;
+            let About { keys, types, sheet, encoding, escape } = target.about;
             let fresh = KeptProgress {
                 cluster: target.cluster.to_owned(),
                 bucket: target.bucket.clone(),
@@ -85,6 +88,7 @@ impl Progress {
                 key: (!keys.is_empty()).then(|| keys.join(KEY_SEPARATOR)),
                 sheet: sheet.map(str::to_owned),
                 encoding: encoding.map(|encoding| encoding.name().to_owned()),
+                escape,
                 types: types.flags(),
                 bytes,
                 modified_ms,

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use encoding_rs::Encoding;
 use tokio::sync::{mpsc, oneshot};
 
@@ -11,6 +11,7 @@ use super::form::{Form, LOOKED_AT_BYTES, TextForm};
 use super::json;
 use super::place::Place;
 use super::source::{self, Source, peek};
+use super::table::backslashes::Escape;
 use super::table::separated::{ExportedTable, Table};
 use super::table::typed::ColumnTypes;
 use super::table::workbook::Sheet;
@@ -75,6 +76,7 @@ pub(super) struct About<'a> {
     pub(super) types: ColumnTypes<'a>,
     pub(super) sheet: Option<&'a str>,
     pub(super) encoding: Option<&'static Encoding>,
+    pub(super) escape: Option<Escape>,
 }
 
 /// A file whose format is known.
@@ -117,6 +119,8 @@ impl Opened {
         };
         let (first, _) = peek(source.read()?, LOOKED_AT_BYTES)?;
         if Form::of(&first)? == Form::Workbook {
+            let why = "--escape is for CSV, and the file is a workbook";
+            ensure!(about.escape.is_none(), WrongUsage(why.into()));
             let sheet =
                 Sheet::open(&source, about.sheet, columns(about)?, about.types, footer_rows)?;
             return Ok(Self::File(Box::new(move || Ok(sheet.entries()))));
@@ -138,6 +142,9 @@ impl Opened {
                 let why = "--number and --boolean are for tables, and the file is JSON, which keeps its types";
                 return Err(WrongUsage(why.into()).into());
             }
+            TextForm::Json if about.escape.is_some() => {
+                return Err(WrongUsage("--escape is for CSV, and the file is JSON".into()).into());
+            }
             TextForm::Json => {
                 let keys = about.keys.to_vec();
                 Box::new(move || Ok(json::entries(text.read()?, &keys)))
@@ -151,7 +158,13 @@ impl Opened {
                              the exported values are stored"
                         );
                     }
-                    let table = Table::open(&text, columns(about)?, about.types, footer_rows)?;
+                    let table = Table::open(
+                        &text,
+                        columns(about)?,
+                        about.types,
+                        footer_rows,
+                        about.escape,
+                    )?;
                     Box::new(move || table.entries())
                 }
             },

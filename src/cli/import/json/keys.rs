@@ -1,5 +1,5 @@
-//! Imports objects that describe a key and its value: lines of `starling export`, hand-written lines, and the output of
-//! `consul kv export`.
+//! Imports objects that describe a key and its value: lines of `starling export`, hand-written lines, the output of
+//! `consul kv export`, and single keys of etcd.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,7 @@ use anyhow::anyhow;
 use serde::Deserialize;
 
 use super::bare_words;
+use super::etcd::EtcdKey;
 use super::fields::Fields;
 use crate::dump::Entry;
 use crate::exit::WrongUsage;
@@ -44,6 +45,9 @@ pub(super) fn entry(text: &[u8]) -> anyhow::Result<Entry> {
     };
     if let Ok(key) = serde_json::from_slice::<ConsulKey>(text) {
         return Ok(key.into());
+    }
+    if let Ok(key) = serde_json::from_slice::<EtcdKey>(text) {
+        return key.entry();
     }
     // Each object is parsed separately, so the parser's line number is not the file's.
     let why = error.to_string().replace(" at line 1 column ", " at column ");

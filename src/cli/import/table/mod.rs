@@ -1,5 +1,6 @@
 //! Tables: the rows of a spreadsheet, each as a JSON object of its cells.
 
+pub(super) mod backslashes;
 mod exported;
 mod footer;
 mod layout;

@@ -1,11 +1,12 @@
 //! Tables in text files: separated by commas, semicolons, tabs or bars.
 
-use std::io::{BufRead, Read};
+use std::io::{BufRead, BufReader, Read};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use csv::{ReaderBuilder, StringRecord};
 
+use super::backslashes::{Escape, Unescaped, first_escaped_quote};
 use super::layout::Layout;
 use super::separated_cells::Cells;
 use super::typed::{ColumnTypes, TableKind};
@@ -36,6 +37,7 @@ struct Written {
     separator: u8,
     /// Some programs name the separator in a first line of its own: `sep=;`.
     has_separator_line: bool,
+    escape: Escape,
 }
 
 impl Table {
@@ -49,14 +51,16 @@ impl Table {
         keys: &[String],
         types: ColumnTypes<'_>,
         footer_rows: Option<usize>,
+        named_escape: Option<Escape>,
     ) -> anyhow::Result<Self> {
+        let escape = named_escape.unwrap_or(Escape::None);
         let named = named_separator(text)?;
         let separators = named.map_or_else(|| SEPARATORS.to_vec(), |separator| vec![separator]);
         let mut found: Option<(Header, Written)> = None;
         let mut widest = Vec::new();
         for separator in separators {
             let has_separator_line = named.is_some();
-            let written = Written { text: text.clone(), separator, has_separator_line };
+            let written = Written { text: text.clone(), separator, has_separator_line, escape };
             let first = first_of(written.rows()?);
             let cells = |rows: &[Row]| rows.iter().map(Row::filled).max().unwrap_or_default();
             if let Some(header) = Header::find(&first, keys) {
@@ -70,7 +74,7 @@ impl Table {
                 widest = first;
             }
         }
-        let Some((header, written)) = found else {
+        let Some((header, mut written)) = found else {
             if widest.is_empty() && has_spaces_as_separator(text)? {
                 bail!(
                     "the cells are separated by spaces: save the table with commas, in R with write.csv"
@@ -78,6 +82,9 @@ impl Table {
             }
             bail!(without_column(&widest, keys));
         };
+        if named_escape.is_none() {
+            written.escape = written.guess_escape()?;
+        }
         let mut layout = Layout::of(header, written.rows()?, footer_rows)?;
         let kind = if written.separator == b',' {
             TableKind::WithCommas
@@ -100,7 +107,12 @@ impl ExportedTable {
     /// Recognises an export by its header. A spreadsheet may have saved it with another separator.
     pub(in crate::import) fn recognise(text: &Text) -> anyhow::Result<Option<Self>> {
         for separator in SEPARATORS {
-            let written = Written { text: text.clone(), separator, has_separator_line: false };
+            let written = Written {
+                text: text.clone(),
+                separator,
+                has_separator_line: false,
+                escape: Escape::None,
+            };
             if written
                 .rows()?
                 .next()
@@ -135,10 +147,35 @@ fn named_separator(text: &Text) -> anyhow::Result<Option<u8>> {
 }
 
 impl Written {
+    /// Chooses backslashes only if the file is no standard CSV. Warns if it can be read in both ways.
+    fn guess_escape(&self) -> anyhow::Result<Escape> {
+        let line = first_escaped_quote(self.text.read()?).context("can't read the file")?;
+        let Some(line) = line else { return Ok(Escape::None) };
+        let is_readable =
+            |escape| anyhow::Ok(Self { escape, ..self.clone() }.rows()?.all(|row| row.is_ok()));
+        if !is_readable(Escape::Backslash)? {
+            return Ok(Escape::None);
+        }
+        if is_readable(Escape::None)? {
+            tell!(
+                "starling: warning: line {line} has \\\", and its backslash is kept. If \\\" stands for a quote, as with \
+                 Cassandra's tools, import again with --escape backslash. --escape none ends this warning"
+            );
+            return Ok(Escape::None);
+        }
+        tell!(
+            "starling: \\\" is read as a quote, and \\\\ as a backslash, as with --escape backslash"
+        );
+        Ok(Escape::Backslash)
+    }
+
     fn cells(&self) -> anyhow::Result<Cells> {
         let mut input = self.text.read()?;
         if self.has_separator_line {
             input.read_until(b'\n', &mut Vec::new()).context("can't read the file")?;
+        }
+        if self.escape == Escape::Backslash {
+            input = Box::new(BufReader::new(Unescaped::new(input, self.separator)));
         }
         Ok(Cells::new(input, self.separator, 1 + u64::from(self.has_separator_line)))
     }

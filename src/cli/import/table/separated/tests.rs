@@ -8,7 +8,8 @@ fn read_all(table: &[u8], keys: &[&str]) -> Result<Vec<(u64, String, String)>, S
     let keys: Vec<String> = keys.iter().map(|key| (*key).to_owned()).collect();
     let read = || {
         let source = Source::copy_of(Box::new(Cursor::new(table.to_vec())))?;
-        let table = Table::open(&Text::of(source, None)?, &keys, ColumnTypes::default(), None)?;
+        let table =
+            Table::open(&Text::of(source, None)?, &keys, ColumnTypes::default(), None, None)?;
         let row = |found: anyhow::Result<crate::import::reading::FoundEntry>| {
             let found = found?;
             let Place::Line(line) = found.place else { panic!("{}", found.place) };
@@ -116,6 +117,22 @@ fn invalid_rows_are_rejected_with_their_line() {
         3,
         "quotes that end"
     );
+}
+
+#[test]
+fn backslashes_escape_quotes_if_the_table_is_no_standard_csv() {
+    let note = |table: &str| -> Vec<String> {
+        let note = |row: &String| {
+            serde_json::from_str::<serde_json::Value>(row).expect(row)["note"].take()
+        };
+        values(table).iter().map(|row| note(row).as_str().expect("a text").to_owned()).collect()
+    };
+    let rows =
+        [r#"1,"{\"s\":5,\"m\":4}""#, r#"2,\"27\" screen"#, r"3,C:\\a\b\", "4,\"a\nb\"", "5,"];
+    let table = format!("id,note\n{}", rows.join("\r\n"));
+    assert_eq!(note(&table), [r#"{"s":5,"m":4}"#, r#""27" screen"#, r"C:\a\b\", "a\nb", ""]);
+    assert_eq!(lines(&table), [2, 3, 4, 5, 7]);
+    assert_eq!(note("id,note\n1,\"C:\\\\a\\\"\n"), [r"C:\\a\"]);
 }
 
 #[test]
