@@ -11,6 +11,7 @@ mod coverage;
 mod create;
 mod delete;
 mod documents;
+mod fields;
 mod follow;
 mod history;
 mod indexes;

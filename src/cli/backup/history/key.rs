@@ -13,14 +13,18 @@ use serde_json::json;
 use super::ClusterChoice;
 use super::file::{HistoryFile, KeyState};
 use super::times::shown_time;
+use crate::backup::fields::{ChangedFields, field_at, is_object};
 use crate::backup::list::rfc3339_with_ms;
 use crate::backup::target::TargetArgs;
 use crate::client::quoted_key;
 use crate::dump::Entry;
 use crate::exit::{Outcome, WrongUsage};
 use crate::output::{self, JsonList, tell};
-use crate::readable::{in_short, readable};
+use crate::readable::{in_short, readable, shortened};
 use starling_types::{Bucket, Key};
+
+/// How many changed fields a row shows.
+const MOST_SHOWN: usize = 20;
 
 #[derive(Args, Debug)]
 pub(crate) struct KeyHistoryArgs {
@@ -58,7 +62,7 @@ pub async fn run(args: KeyHistoryArgs) -> anyhow::Result<Outcome> {
     let target = args.target.open()?;
     let timeline = args.choice.choose(&target, Some(&args.bucket)).await?[0].timeline().await?;
     let stretches = timeline.stretches();
-    let mut printer = Printer { json: None, last: None, has_printed: false };
+    let mut printer = Printer { json: None, last: None, printed: None, has_printed: false };
     if args.json {
         printer.json = Some(JsonList::begin(&json!({"bucket": args.bucket}), "states")?);
     }
@@ -109,6 +113,8 @@ pub async fn run(args: KeyHistoryArgs) -> anyhow::Result<Outcome> {
 struct Printer {
     json: Option<JsonList>,
     last: Option<LastingState>,
+    /// The value in the previous row.
+    printed: Option<Entry>,
     has_printed: bool,
 }
 
@@ -143,7 +149,10 @@ impl Printer {
         if is_first {
             output::write_line(&format!("{:1$}  {2:1$}  VALUE", "FROM", from.len(), "UNTIL"))?;
         }
-        Ok(output::write_line(&format!("{from}  {until}  {}", in_short(entry.as_ref())))?)
+        let changes = self.printed.as_ref().zip(entry.as_ref()).and_then(changed_fields);
+        let value = changes.unwrap_or_else(|| in_short(entry.as_ref()));
+        self.printed = entry;
+        Ok(output::write_line(&format!("{from}  {until}  {value}"))?)
     }
 
     /// Returns whether the key has ever had a value.
@@ -153,5 +162,61 @@ impl Printer {
         }
         self.json.map(JsonList::end).transpose()?;
         Ok(self.has_printed)
+    }
+}
+
+/// Describes the changes between two JSON objects. `None` for other values, and if no field has changed.
+fn changed_fields((before, after): (&Entry, &Entry)) -> Option<String> {
+    let object = |entry: &Entry| {
+        let [only] = entry.all_versions() else { return None };
+        String::from_utf8(only.body().ok()??).ok().filter(|json| is_object(json))
+    };
+    let objects = [object(before)?, object(after)?];
+    let mut fields = ChangedFields::default();
+    fields.add("", Some(&objects[0]), Some(&objects[1]));
+    let change = |path: &str| {
+        let [old, new] = objects.each_ref().map(|json| {
+            field_at(json, path).map_or_else(|| in_short(None), |it| shortened(it.as_bytes()))
+        });
+        format!("{}: {old} -> {new}", shortened(path.as_bytes()))
+    };
+    let changes: Vec<String> = fields.paths().take(MOST_SHOWN).map(change).collect();
+    let mut line = changes.join(", ");
+    if fields.paths().len() > MOST_SHOWN {
+        line += &format!(", and {} more", fields.paths().len() - MOST_SHOWN);
+    }
+    line.extend(after.expires.as_ref().map(|date| format!(" (expires {date})")));
+    (!changes.is_empty()).then_some(line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn changes(before: &str, after: &str) -> Option<String> {
+        let entry = |json: &str| Entry { json: Some(json.into()), ..Entry::default() };
+        changed_fields((&entry(before), &entry(after)))
+    }
+
+    #[test]
+    fn a_row_shows_the_fields_that_changed() {
+        let shown = changes(
+            r#"{"body":"long","title":"Login","by":{"a/b":1,"c":2},"old":1.50}"#,
+            r#"{"body":"long","title":"undefined","by":{"a/b":2,"c":2},"new":[]}"#,
+        );
+        let expected = r#"/by/a~1b: 1 -> 2, /new: (none) -> [], /old: 1.50 -> (none), /title: "Login" -> "undefined""#;
+        assert_eq!(shown.as_deref(), Some(expected));
+        let wide: serde_json::Map<_, _> = (0..25).map(|n| (n.to_string(), n.into())).collect();
+        let shown = changes("{}", &json!(wide).to_string()).expect("two objects");
+        assert!(shown.ends_with(", and 5 more"), "{shown}");
+    }
+
+    #[test]
+    fn other_values_are_shown_as_they_are() {
+        for [before, after] in
+            [["1", "2"], ["{}", "[]"], ["7", "{}"], [r#"{"a":1}"#, r#"{ "a": 1 }"#]]
+        {
+            assert_eq!(changes(before, after), None, "{before} {after}");
+        }
     }
 }

@@ -8,8 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
-use super::fields::{ChangedFields, FieldUndo, MOST_NAMED, ThreeValues, is_object};
 use super::window::WindowKey;
+use crate::backup::fields::{ChangedFields, FieldUndo, MOST_NAMED, ThreeValues, is_object};
 use crate::backup::history::file::KeyState;
 use crate::dump::Entry;
 use crate::exit::in_one_line;

@@ -1,13 +1,12 @@
 //! `starling backup undo`.
 //!
-//! `window` finds the keys that have changed between two moments. `decision` and `fields` compare each one with its
+//! `window` finds the keys that have changed between two moments. `decision` compares each one with its
 //! present state, and `writing` sends the conditional writes.
 
 mod command;
 mod decision;
 mod exact;
 mod expiry;
-mod fields;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -53,7 +52,7 @@ pub(crate) struct UndoArgs {
     target: TargetArgs,
     /// The bucket
     bucket: Bucket,
-    /// A time before the mistake: RFC 3339, a local 13:05 or '2026-12-29 13:05', or 90m for that long ago
+    /// A time before the mistake: RFC 3339, a local 13:05, 'yesterday 13:05' or '2026-12-29 13:05', or 90m for that long ago
     #[arg(long, value_name = "TIME")]
     from: TimeArg,
     /// A time after the mistake. Later writes stay [default: latest]

@@ -8,7 +8,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 
 use super::decision::{Difference, KeyAction, KeyPlan};
-use super::fields::ThreeValues;
+use crate::backup::fields::ThreeValues;
 use crate::client::quoted_key;
 use crate::import::counted;
 use crate::output::{self, JsonList};

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::decision::object_in;
 use super::expiry::SiblingExpiry;
-use super::fields::ChangedFields;
+use crate::backup::fields::ChangedFields;
 use crate::backup::history::feed::{PageBounds, PageSize, page_in, page_request};
 use crate::backup::history::file::{Change, HistoryFile, KeyState, has_value};
 use crate::backup::history::moment::Moment;

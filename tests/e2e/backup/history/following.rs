@@ -38,6 +38,9 @@ async fn bad_times_and_the_history_of_another_cluster_are_refused() {
         let (_, told) = site.backup(code, &line).await;
         assert!(told.contains(why), "{line}: {told}");
     }
+    let nowhere = site.shell.clone().with("TZ", "Europe/Berln");
+    let (_, told) = nowhere.ends(2, &site.with_target("undo b --from 13:05")).await;
+    assert!(told.contains("does not know the time zone in TZ"), "{told}");
     let berlin = site.shell.clone().with("TZ", "CET-1CEST,M3.5.0,M10.5.0/3");
     for (time, why) in
         [("2026-10-25T02:30", "02:30:00+02:00 or"), ("2026-03-29T02:30", "does not exist")]

@@ -1,4 +1,4 @@
-//! Takes back the changes of single fields in a JSON object. All other fields keep their order and their digits.
+//! Finds the changes of single fields in a JSON object, and takes them back. Other fields keep their order and their digits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -106,6 +106,12 @@ fn child(path: &str, name: &str) -> String {
     format!("{path}/{}", name.replace('~', "~0").replace('/', "~1"))
 }
 
+/// The value at a JSON Pointer that leads through objects.
+pub fn field_at<'a>(json: &'a str, path: &str) -> Option<&'a str> {
+    let mut names = path.split('/').skip(1).map(|name| name.replace("~1", "/").replace("~0", "~"));
+    names.try_fold(json, |json, name| Object::parse(json)?.get(&name))
+}
+
 fn depth(path: &str) -> usize {
     path.matches('/').count()
 }
@@ -141,6 +147,10 @@ impl ChangedFields {
             }
             None => drop(self.0.insert(path.to_owned())),
         }
+    }
+
+    pub fn paths(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.0.iter().map(String::as_str)
     }
 
     /// Whether the field has changed, or a part of it, or an object around it as a whole.
