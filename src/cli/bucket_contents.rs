@@ -116,7 +116,7 @@ pub(super) async fn clear(args: &ClearArgs) -> anyhow::Result<()> {
     if !args.yes {
         let keys = describe_keys(&client, bucket).await?;
         let why = format!(
-            "nothing was deleted: say --yes to clear bucket {bucket}, which deletes {keys}"
+            "nothing was deleted: say --yes to clear bucket {bucket}, which deletes {keys} and any expired ones"
         );
         return Err(WrongUsage(why).into());
     }

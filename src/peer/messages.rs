@@ -33,6 +33,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::PeerAddress;
+use starling_protocol::causality::Context;
 use starling_protocol::changes::Witness;
 use starling_protocol::cluster::formation::Offer;
 use starling_protocol::cluster::register::{Ask, Ballot};
@@ -427,15 +428,25 @@ pub enum PurgeOrder {
     /// Confirm that each key's record has one of the two digests given for it. Used for another site's purge. Since
     /// version 14.
     Holds(Vec<(KeyPath, [u64; 2])>),
-    /// Confirm that the values of each record expired long enough ago, or have given up their bytes. The digests are those
-    /// before and after that step. Since version 16.
+    /// Confirm that the values of each record expired long enough ago, and that the replica has no other write of the
+    /// key. Since version 16.
     ConfirmExpired {
-        keys: Vec<(KeyPath, [u64; 2])>,
+        keys: Vec<ExpiredKey>,
         /// The sender's disk runs full, so the short grace period applies where it may.
         is_urgent: bool,
     },
     /// Free the expired values of these records, if they are unchanged. Since version 16.
     FreeExpired(Vec<PurgeKey>),
+}
+
+/// A record whose values have all expired by the sender's clock.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpiredKey {
+    pub path: KeyPath,
+    pub digest: u64,
+    pub context: Context,
+    /// When its last value expires, in ms since 1970.
+    pub expiry_ms: u64,
 }
 
 /// The part of a record to read.

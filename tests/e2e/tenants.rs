@@ -422,7 +422,9 @@ async fn a_request_that_neither_sends_nor_gets_a_value_costs_no_bytes() {
             node.ask(&node.admin, request.clone()).await.expect(status);
             assert_eq!(bodies_owed(&node, &node.admin, kind).await, 0, "{request:?}");
         }
-        node.ask(&node.admin, Request::get(&key).header("Range", "bytes=0-1")).await.expect(200);
+        node.ask(&node.admin, Request::get(&key).header("Range", "bytes=0-1")).await.expect(206);
+        assert_eq!(bodies_owed(&node, &node.admin, kind).await, 0, "only the range is returned");
+        node.ask(&node.admin, Request::get(&key).header("Range", "bytes=0-")).await.expect(206);
         assert_eq!(bodies_owed(&node, &node.admin, kind).await, 1, "the whole value is returned");
     }
 }

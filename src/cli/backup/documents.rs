@@ -244,6 +244,27 @@ mod tests {
     impl Sealed for Value {}
 
     #[test]
+    fn a_plan_has_a_later_format_only_if_an_earlier_release_could_misread_it() {
+        for (level, properties, format) in [
+            (4, json!({"ttl": "1h", "resolve": "lww"}), 1),
+            (2, json!({"exact": true}), 1),
+            (3, json!({"exact": true}), 2),
+            (4, json!({"limits": {"stored_bytes": 1}}), 2),
+            (4, json!({"indexes": {}}), 2),
+            (4, json!({"exact": true}), 3),
+            (4, json!({"documents": true}), 3),
+            (5, json!({}), 4),
+        ] {
+            let plan = json!({
+                "id": "0".repeat(32), "begun_ms": 0, "cluster_id": "", "partitions": 64, "feature_level": level,
+                "buckets": {"b": properties}, "defaults": {}, "nodes": {}, "groups": {}, "absent": {}, "is_shared": false,
+            });
+            let plan: BackupPlan = serde_json::from_value(plan).expect("a plan");
+            assert_eq!(plan.format(), format, "{level}: {properties}");
+        }
+    }
+
+    #[test]
     fn every_bit_flip_and_truncation_is_detected() {
         let file = seal(&json!({"name": "a"}));
         let read = |file: &[u8]| unseal::<Value>(file).expect("no other format").sound();

@@ -201,7 +201,7 @@ impl Disk {
             Condition::Full => tracing::error!(
                 free,
                 floor,
-                "the disk has less free space than its floor: only deletions are taken"
+                "the disk has less free space than it has to keep: only deletions are taken"
             ),
             Condition::Exhausted => {
                 tracing::error!(free, floor, "the disk has no room: writes are refused")

@@ -1,8 +1,8 @@
 //! Frees the bytes of expired values long before their keys may be purged (correctness, section 6).
 //!
 //! ```text
-//! confirm  every replica holds exactly this record, and by its clock the values expired long enough ago
-//! ask      so does every replica at the other sites
+//! confirm  no replica has a write that this record lacks, and by each one's clock the values expired long enough ago
+//! ask      every replica at the other sites holds this record, and by its clock the values have expired
 //! free     each replica replaces the values by the tombstones that readers see in their place
 //! ```
 //!
@@ -28,20 +28,17 @@ use crate::runtime::Phase;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::pace::Pace;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
-use starling_peer::messages::{PurgeKey, PurgeOrder, Refusal};
+use starling_peer::messages::{ExpiredKey, PurgeKey, PurgeOrder, Refusal};
 use starling_protocol::cluster::StateStamp;
 use starling_storage::schema::{dated, dated_until, parse_noted_key};
 use starling_storage::{ReadError, ScanLimit, Space};
-use starling_types::{Bucket, FREEING_SINCE, KeyPath, VnodeId};
+use starling_types::{Bucket, FREEING_SINCE, VnodeId};
 
 /// The grace period while a disk runs full: the lowest `gc_grace` outside of tests.
 const SHORT_GRACE: Duration = Duration::from_secs(120);
 
 /// The time between two searches while the disk runs full. Each further replica also waits this much longer before it leads.
 const URGENT_EVERY: Duration = Duration::from_secs(10);
-
-/// A key, with the digests of its record before and after its values are freed.
-type ExpiredKey = (KeyPath, [u64; 2]);
 
 /// Frees the expired values of a record, if it is exactly this one.
 struct FreeExpired {
@@ -82,6 +79,7 @@ impl Recurring for Freeing {
     }
 
     async fn round(&mut self, report: &Report) -> RoundOutcome {
+        self.0.clock_watch.look(&*self.0.runtime.clock);
         let outcome = self.0.free_all(report).await;
         self.0.replica.count_expired_if_full().await;
         outcome.unwrap_or_else(|error| {
@@ -172,7 +170,10 @@ impl Repair {
         let grace_ms = self.freeing_grace_ms(layout, bucket, is_urgent);
         let is_before_purge = match deleted.kind {
             DeletedKind::Expiring => true,
-            DeletedKind::DatedByExpiry => grace_ms < self.layout.grace_ms(bucket),
+            // A purge needs all nodes.
+            DeletedKind::DatedByExpiry => {
+                grace_ms < self.layout.grace_ms(bucket) || layout.others().any(|it| !it.is_up())
+            }
             DeletedKind::Tombstones | DeletedKind::Husk | DeletedKind::Dated => false,
         };
         let is_due = is_before_purge && self.time_since_ms(noted.from_ms) >= grace_ms + patience_ms;
@@ -192,7 +193,10 @@ impl Repair {
             let held = TreeEntry::of(&outline.record);
             match held.in_tree() {
                 Some(digest) if held.has_entry(&place, &entry) => {
-                    keys.push((place.path, [digest, outline.record.freed().digest()]));
+                    let context = outline.record.context().clone();
+                    let key =
+                        |expiry_ms| ExpiredKey { path: place.path, digest, context, expiry_ms };
+                    keys.extend(held.expiry_ms().map(key));
                 }
                 _ => self.replica.remove_stale_expiry(&place, entry).await,
             }
@@ -221,7 +225,7 @@ impl Round<'_> {
     async fn free(mut self, keys: Vec<ExpiredKey>, is_urgent: bool) -> Result<(), Stop> {
         let confirm = |keys| PurgeOrder::ConfirmExpired { keys, is_urgent };
         let confirmed = self.agreed(confirm, keys).await?;
-        let keys = confirmed.into_iter().map(|(path, [digest, _])| (path, digest)).collect();
+        let keys = confirmed.into_iter().map(|key| (key.path, key.digest)).collect();
         let allowed =
             self.repair.allowed_by_sites(self.layout, self.vnode, NextStep::FreeExpired, keys);
         let allowed = allowed.await;
@@ -231,7 +235,7 @@ impl Round<'_> {
 
 /// A replica's side.
 impl Repair {
-    /// For each key, whether its values expired long enough ago, or are freed already.
+    /// For each key, whether its values expired long enough ago, and this replica has no other write.
     pub(super) async fn confirm_expired(
         &self,
         layout: &Layout,
@@ -240,21 +244,18 @@ impl Repair {
         is_urgent: bool,
     ) -> Vec<bool> {
         let places: Vec<Place> =
-            keys.iter().map(|(path, _)| Place::new(vnode, path.clone())).collect();
+            keys.iter().map(|key| Place::new(vnode, key.path.clone())).collect();
         warm(&self.replica, places.iter()).await;
-        // A clock that is wrong from the start makes all values look old at once. No other replica would object.
         let is_alone = layout.replicas_of(vnode).peers.len() < 2;
-        let is_trusted = !is_alone || self.started.elapsed() >= self.runtime.settings.gc_grace;
+        let is_trusted = self.trusts_clock(layout, vnode);
         let mut confirmed = Vec::with_capacity(keys.len());
-        for (place, (path, [before, after])) in places.iter().zip(keys) {
-            let held = self.replica.tree_entry(place).await.unwrap_or_default();
-            let grace_ms = self.freeing_grace_ms(layout, &path.bucket, is_urgent && !is_alone);
-            confirmed.push(match (held.in_tree(), held.expiry_ms()) {
-                (Some(digest), Some(expiry_ms)) if digest == *before && is_trusted => {
-                    self.time_since_ms(expiry_ms) >= grace_ms
-                }
-                (digest, expiry_ms) => digest == Some(*after) && expiry_ms.is_none(),
-            });
+        for (place, key) in places.iter().zip(keys) {
+            let grace_ms = self.freeing_grace_ms(layout, &key.path.bucket, is_urgent && !is_alone);
+            let is_due = is_trusted && self.time_since_ms(key.expiry_ms) >= grace_ms;
+            // A replica with a full disk lacks the values. It gets their freed form later, which is small.
+            let held = self.replica.outline(place).await;
+            confirmed
+                .push(is_due && held.is_some_and(|it| key.context.covers(it.record.context())));
         }
         confirmed
     }

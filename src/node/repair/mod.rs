@@ -2,6 +2,7 @@
 //! frees the bytes of expired values (`expired`), and looks for damage (`scrub`, and `doubts` at startup).
 
 mod answers;
+mod clock_watch;
 mod doubts;
 mod exchange;
 mod expired;
@@ -18,8 +19,6 @@ mod single_keys;
 mod turns;
 
 use std::sync::Arc;
-
-use tokio::time::Instant;
 
 use crate::disk::Disk;
 use crate::layout::CurrentLayout;
@@ -50,7 +49,7 @@ pub struct Repair {
     reach: Reach,
     links: Arc<Links>,
     turns: Turns,
-    started: Instant,
+    clock_watch: clock_watch::ClockWatch,
     /// How far this node's replicas agree with others.
     pub proofs: Proofs,
 }
@@ -62,7 +61,7 @@ impl Repair {
             proofs: Proofs::new(&runtime, &layout, &replica.uncompared),
             disposal: Disposal::new(&replica),
             turns: Turns::new(runtime.settings.repair.max_bytes_per_second),
-            started: Instant::now(),
+            clock_watch: clock_watch::ClockWatch::new(&*runtime.clock),
             runtime,
             layout,
             disk,

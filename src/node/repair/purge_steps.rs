@@ -320,6 +320,10 @@ impl Repair {
         let (Some(from_ms), Some(key)) = (may_go(held, digest), held.entry_key(place)) else {
             return false;
         };
+        let trusts_clock = |layout: Arc<Layout>| self.trusts_clock(&layout, place.vnode);
+        if from_ms > 0 && !self.layout.get().is_some_and(trusts_clock) {
+            return false;
+        }
         let Ok(Some(value)) = self.disk.store.get(Space::Deletes, key).await else { return false };
         let Ok(deleted) = Deleted::decode(&value) else { return false };
         let grace_ms = self.layout.grace_ms(&place.path.bucket);

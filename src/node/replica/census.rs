@@ -105,14 +105,15 @@ impl Replica {
         Ok(totals.filter(|(_, count)| count.live.keys > 0 || count.expired_bytes > 0).collect())
     }
 
-    /// The bucket whose expired values take the most space, and their size. Known only while the disk is full.
+    /// The bucket whose expired values take the most space, and their size. Known only while the disk runs full.
     pub fn most_expired(&self) -> Option<(Bucket, u64)> {
         self.most_expired.lock().as_ref()?.1.clone()
     }
 
     /// Keeps [`Self::most_expired`] up to date.
     pub async fn count_expired_if_full(&self) {
-        let is_full = self.disk.refusal() == Some(Refusal::DiskFull);
+        // A busy disk may be full for only seconds at a time.
+        let is_full = self.disk.runs_full() || self.disk.refusal() == Some(Refusal::DiskFull);
         let Some(layout) = self.layout.get().filter(|_| is_full) else {
             *self.most_expired.lock() = None;
             return;

@@ -293,17 +293,29 @@ async fn a_pull_leaves_a_node_that_is_cut_off_from_its_cluster() {
 
 #[tokio::test(start_paused = true)]
 async fn a_value_is_purged_only_once_it_has_expired_by_the_clocks_of_all_sites() {
-    let (internet, mut fra, mut nyc) = two_sites(1).await;
+    let internet = Arc::default();
+    let world = || World::new(1).configure(|settings| settings.gc_grace = Duration::from_secs(30));
+    let mut fra = site(&internet, "fra", world()).await;
+    let mut nyc = site(&internet, "nyc", world()).await;
+    add(&fra, "nyc").await.unwrap();
+    add(&nyc, "fra").await.unwrap();
     patch(&fra, json!({"ttl": "7d"})).await.unwrap();
     fra.put(1, &key(), "v").ok().await;
     share(&fra, &nyc).await;
     restart_with_clock(&mut fra, 10 * DAY_MS).await;
     internet.connect("fra", &fra);
     sleep(Duration::from_secs(130)).await;
-    assert_eq!(fra.stored(1, &key()).unwrap().versions().len(), 1);
+    assert!(fra.stored(1, &key()).unwrap().versions()[0].value().is_some());
 
     restart_with_clock(&mut nyc, 10 * DAY_MS).await;
     internet.connect("nyc", &nyc);
+    let is_freed = |it: &World| it.stored(1, &key()).unwrap().versions()[0].value().is_none();
+    fra.within(300, "both free it", |fra| is_freed(fra) && is_freed(&nyc)).await;
+
+    for (name, world) in [("fra", &mut fra), ("nyc", &mut nyc)] {
+        restart_with_clock(world, 13 * DAY_MS).await;
+        internet.connect(name, world);
+    }
     fra.within(300, "both purge", |fra| fra.stored(1, &key()).or(nyc.stored(1, &key())).is_none())
         .await;
 }

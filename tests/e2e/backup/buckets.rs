@@ -50,8 +50,9 @@ async fn all_buckets_are_listed_with_their_sizes_also_while_a_node_is_down_and_c
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_bucket_is_estimated() {
     let cluster = Cluster::start(1).await;
-    for number in 0..48 {
-        let put = Request::put(format!("/v1/kv/large/{number}?timeout=30s"), vec![0; 1 << 20]);
+    // Values of 64 KiB or more need not be read, so they are all counted.
+    for number in 0..800 {
+        let put = Request::put(format!("/v1/kv/large/{number}?timeout=30s"), vec![0; 60 << 10]);
         cluster.ask(0, put).await.expect(204);
     }
     fill(&cluster, "small", 100, "all").await;
@@ -59,7 +60,7 @@ async fn a_large_bucket_is_estimated() {
     let listed = listed.expect(200).json();
     let (large, small) = (&listed["buckets"]["large"], &listed["buckets"]["small"]);
     assert!(
-        large["estimated"] == true && (40..=56).contains(&large["keys"].as_u64().expect("keys")),
+        large["estimated"] == true && (680..=920).contains(&large["keys"].as_u64().expect("keys")),
         "{large}"
     );
     assert_eq!((&small["estimated"], &small["keys"]), (&json!(false), &json!(100)));

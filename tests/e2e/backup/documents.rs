@@ -51,25 +51,14 @@ async fn documents_are_restored_and_imported_as_json_that_takes_edits_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_has_the_later_format_only_if_the_previous_release_would_misread_it() {
+async fn a_backup_of_this_feature_level_has_a_format_that_the_previous_release_refuses() {
     let cluster = Cluster::start(1).await;
-    let (shell, target) =
-        (Shell::new(cluster.folder()).at(&cluster, 0), cluster.folder().join("b"));
-    for (command, format) in [
-        ("bucket set b --ttl 1h", 1),
-        ("bucket set b --exact true", 3),
-        ("bucket set b --documents true", 4),
-        ("bucket set b --resolve lww", 4),
-        ("bucket set b --limit stored_bytes=1GiB", 2),
-        ("index create b by-name /name", 2),
-    ] {
-        shell.ends(0, command).await;
-        let name = shell.json(&format!("backup create {}", target.display())).await["name"].take();
-        let plan = target.join("backups").join(name.as_str().expect("a name")).join("plan.json");
-        let plan = std::fs::read_to_string(plan).expect("it is there");
-        assert!(plan.contains(&format!(r#""format":{format}"#)), "{command}: {plan}");
-        shell.ends(0, "bucket drop b --yes").await;
-    }
+    let shell = Shell::new(cluster.folder()).at(&cluster, 0);
+    let target = cluster.folder().join("b");
+    let name = shell.json(&format!("backup create {}", target.display())).await["name"].take();
+    let plan = target.join("backups").join(name.as_str().expect("a name")).join("plan.json");
+    let plan = std::fs::read_to_string(plan).expect("it is there");
+    assert!(plan.contains(r#""format":4"#), "{plan}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -34,12 +34,12 @@ pub fn writes_refused(facts: &Facts) -> Option<Finding> {
 pub fn name_expired(finding: Finding, facts: &Facts) -> Finding {
     let Some((bucket, bytes)) = &facts.expired else { return finding };
     let text = format!(
-        "They take {} in bucket {bucket}. They are freed within minutes if the bucket has two or more replicas and no \
-         `changes`, and otherwise after gc_grace. All its replicas have to be up. This command frees them now, and \
-         also deletes the bucket's live keys.",
+        "They take {} in bucket {bucket}. They are freed within minutes while its replicas are up, also those at other \
+         sites. With one replica or with `changes`, that takes gc_grace, and for documents up to a day longer. With --yes, \
+         this command frees them now, but it also deletes the bucket's live keys, at all its sites.",
         size(*bytes)
     );
-    finding.advise("Expired values", &text, Some(format!("starling bucket clear {bucket} --yes")))
+    finding.advise("Expired values", &text, Some(format!("starling bucket clear {bucket}")))
 }
 
 pub fn node_down(facts: &Facts) -> Option<Finding> {

@@ -83,6 +83,36 @@ async fn nothing_is_freed_while_a_replica_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_full_replica_that_lacks_a_value_lets_the_others_free_it() {
+    let (world, key) = (three().await, path("b", "k"));
+    world.member(3).store.leave_free(Some(0));
+    world.settle().await;
+    world.put(1, &key, "value").ttl("10s").with_key(7).ok().await;
+    assert_eq!(holders(&world, 3, &key), 2);
+    world.within(5 * GRACE.as_secs(), "it is freed", |it| holders(it, 3, &key) == 0).await;
+    world.member(3).store.leave_free(None);
+    sleep(GRACE).await;
+    assert!(world.put(3, &key, "value").ttl("10s").with_key(7).ok().await.is_replay);
+    assert!(is_deleted(&world, 3, &key, Level::All).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_down_node_keeps_only_the_bytes_of_its_own_partitions() {
+    let world = World::new(5).configure(|settings| settings.gc_grace = GRACE);
+    let (mut world, keys) = (world.started().await, keys(20));
+    world.settle().await;
+    for key in &keys {
+        world.put(1, key, "value").ttl("10s").level(Level::All).ok().await;
+    }
+    let counts = keys.iter().map(|key| if world.stored(5, key).is_some() { 2 } else { 0 });
+    let expected: Vec<usize> = counts.collect();
+    assert!(expected.contains(&0));
+    world.crash(5);
+    sleep(GRACE * 5).await;
+    assert_eq!(Vec::from_iter(keys.iter().map(|key| holders(&world, 4, key))), expected);
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_wrong_clock_frees_nothing_even_on_a_full_disk() {
     let (mut world, keys) = (with_default_grace(3).await, keys(12));
     for key in &keys {
@@ -99,7 +129,9 @@ async fn one_wrong_clock_frees_nothing_even_on_a_full_disk() {
 #[tokio::test(start_paused = true)]
 async fn a_sole_replica_that_starts_with_a_wrong_clock_waits_for_the_whole_grace() {
     let (mut world, key) = (with_default_grace(1).await, path("b", "k"));
+    let unnamed = path("b", "unnamed");
     cache(&world, &key, "10h").await;
+    world.put(1, &unnamed, "value").ttl("10h").ok().await;
     world.stop(1).await;
     world.clock(1).set_ahead(12 * HOUR.as_millis() as i64);
     world.start(&[1]).await;
@@ -108,7 +140,22 @@ async fn a_sole_replica_that_starts_with_a_wrong_clock_waits_for_the_whole_grace
     world.stop(1).await;
     world.clock(1).set_ahead(0);
     world.start(&[1]).await;
-    assert_eq!(values_of(&world.get(1, &key).await), ["value"]);
+    for key in [&key, &unnamed] {
+        assert_eq!(values_of(&world.get(1, key).await), ["value"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sole_replica_waits_again_after_each_jump_of_its_clock() {
+    let (world, key) = (with_default_grace(1).await, path("b", "k"));
+    cache(&world, &key, "10h").await;
+    for _ in 0..3 {
+        world.clock(1).set_ahead(12 * HOUR.as_millis() as i64);
+        sleep(HOUR / 2).await;
+        world.clock(1).set_ahead(0);
+        sleep(HOUR / 2).await;
+    }
+    assert_eq!(holders(&world, 1, &key), 1);
 }
 
 #[tokio::test(start_paused = true)]

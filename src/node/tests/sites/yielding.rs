@@ -26,15 +26,14 @@ async fn with_lww(release: Release) -> (Arc<Internet>, World, World) {
 #[tokio::test(start_paused = true)]
 async fn an_earlier_write_at_another_site_wins_over_a_yielding_one() {
     let (internet, fra, nyc) = with_lww(Release::THIS).await;
-    // A node asks in advance only about buckets that use `lww`.
-    patch(&fra, json!({"resolve": "siblings"})).await.unwrap();
-    share(&fra, &nyc).await;
-    // With `LevelTooLow`, a command would go on without yielding.
+    // The link is cut before fra has asked for the feature level of nyc.
+    patch(&fra, json!({"sites": ["nyc"]})).await.unwrap();
     internet.cut("nyc").await;
-    patch(&fra, json!({"resolve": "lww"})).await.unwrap();
+    // With `LevelTooLow`, a command would go on without yielding.
     assert!(matches!(put_yielding(&fra, "first").await, Err(OperationError::NotReady(_))));
     internet.connect("nyc", &nyc);
     sleep(Duration::from_secs(30)).await;
+    share(&fra, &nyc).await;
     put_yielding(&fra, "first").await.unwrap();
     internet.cut("nyc").await;
     nyc.put(1, &key(), "client").ok().await;

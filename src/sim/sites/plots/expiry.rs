@@ -11,26 +11,26 @@ use crate::sites::network::Leg::Response;
 use crate::sites::network::Question::MayStrip;
 use crate::sites::stage::{PURGE_TIME, SiteStage};
 
-const TWO_HOURS_MS: i64 = 2 * 3_600_000;
+const THREE_HOURS_MS: i64 = 3 * 3_600_000;
 
 /// Site B is alone, so only its other replicas protect the value.
 pub(super) async fn one_clock_passes_an_expiry(stage: &SiteStage<'_>) -> Checked {
     stage.sites.remove(A, Duration::ZERO).await?;
-    stage.put_expiring(B, X, "1h").await?;
+    stage.put_expiring(B, X, "2h").await?;
     let clock = &stage.sites.worlds[B].machines[1].clock;
-    clock.jump(TWO_HOURS_MS);
+    clock.jump(THREE_HOURS_MS);
     sleep(2 * PURGE_TIME).await;
-    clock.jump(-TWO_HOURS_MS);
+    clock.jump(-THREE_HOURS_MS);
     stage.ends_with(&[X]).await
 }
 
 pub(super) async fn the_clocks_of_one_site_pass_an_expiry(stage: &SiteStage<'_>) -> Checked {
-    stage.put_expiring(A, X, "1h").await?;
+    stage.put_expiring(A, X, "2h").await?;
     stage.all_catch_up().await?;
     stage.all_catch_up().await?;
-    stage.move_clocks(A, TWO_HOURS_MS);
+    stage.move_clocks(A, THREE_HOURS_MS);
     sleep(2 * PURGE_TIME).await;
-    stage.move_clocks(A, -TWO_HOURS_MS);
+    stage.move_clocks(A, -THREE_HOURS_MS);
     stage.ends_with(&[X]).await
 }
 
