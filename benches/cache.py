@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Writes ever new keys with a ttl of 10 s through the Python client, and prints the disk space of a node each minute.
+"""Writes ever new keys with a ttl of 10 s through the Python client, and prints a node's disk space.
 
 level       gc_grace is 30 s
-small_disk  default settings, and room for five minutes of writes. This mounts a tmpfs: run it under `unshare -rm`
+small_disk  default settings, and room for five minutes of writes. Run it under `unshare -rm`, for its tmpfs
 
 The Python client has to be installed.
 """
@@ -16,9 +16,9 @@ from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
+from importlib import import_module
 from pathlib import Path
 
-import starling
 from local_cluster import Cluster, parser_of_parts, started
 
 NODES = 3
@@ -36,6 +36,7 @@ def used_mib(cluster: Cluster) -> int:
 
 
 def write(cluster: Cluster, arguments: argparse.Namespace) -> None:
+    starling = import_module("starling")
     each_minute = 60 * arguments.mib_per_second * MIB // arguments.value_bytes
     begun = time.monotonic()
     with starling.Client([f"http://127.0.0.1:{cluster.port + 10 * node}" for node in range(NODES)]) as client:
@@ -53,7 +54,8 @@ def write(cluster: Cluster, arguments: argparse.Namespace) -> None:
         with ThreadPoolExecutor(THREADS) as threads:
             for minute in range(arguments.minutes):
                 outcomes = Counter(threads.map(put, range(minute * each_minute, (minute + 1) * each_minute)))
-                print(f"{time.monotonic() - begun:4.0f} s {used_mib(cluster):6} MiB  {dict(outcomes)}", flush=True)
+                seconds = time.monotonic() - begun
+                print(f"{seconds:4.0f} s {used_mib(cluster):6} MiB  {dict(outcomes)}", flush=True)
 
 
 @contextmanager
@@ -79,7 +81,7 @@ def main() -> None:
     arguments = parser.parse_args()
     short_grace = {"STARLING_GC_GRACE": "30s", "STARLING_ALLOW_SHORT_GC_GRACE": "true"}
     for part in [arguments.only] if arguments.only else parts:
-        print(f"{part}: {arguments.mib_per_second * 60} MiB a minute, in values of {arguments.value_bytes} bytes")
+        print(f"{part}: {arguments.mib_per_second * 60} MiB a minute, {arguments.value_bytes} bytes a value")
         with ExitStack() as stack:
             if part == "level":
                 os.environ.update(short_grace)

@@ -158,10 +158,11 @@ impl Collector {
             self.dropped.remove(&Space::Records);
             return Some(Pass { space: Space::Records, range: shrunk.range, took: Duration::ZERO });
         }
-        let is_worth = |space: &Space, estimate: &mut Estimate| {
-            estimate.is_worth_a_pass(database, *space, BYTES_FOR_EACH_DROPPED)
+        let is_worth = |(space, estimate): &(&Space, &Estimate)| {
+            estimate.is_worth_a_pass(database, **space, BYTES_FOR_EACH_DROPPED)
         };
-        let (space, estimate) = self.dropped.extract_if(.., is_worth).next()?;
+        let space = *self.dropped.iter().find(is_worth)?.0;
+        let estimate = self.dropped.remove(&space)?;
         Some(Pass { space, range: estimate.range, took: Duration::ZERO })
     }
 }
