@@ -271,15 +271,24 @@ impl Making<'_> {
 
     async fn start_copy(&self, node: usize) {
         let (world, original) = (self.world, &self.world.machines[node]);
-        let phase = || Some(original.running()?.node()?.phase().borrow().clone());
+        let running = || original.running()?.node();
+        let phase = || Some(running()?.phase().borrow().clone());
+        let first = running().map(|it| Arc::downgrade(&it));
         let aside = self.new_address();
         let serves = phase() == Some(Phase::Serving);
         let Some(copy) = original.copied(aside.clone()).filter(|_| serves) else { return };
         let settings = Settings { advertise_peer: aside, ..world.settings(node) };
         let started = copy.start(settings, &world.common).await;
         // The copy must be rejected only if the original is still running. `Refusing` counts as running, because the
-        // original enters that phase if the copy was wrongly accepted.
-        let was_there = matches!(phase(), Some(Phase::Serving | Phase::Refusing(_)));
+        // original enters that phase if the copy was wrongly accepted. An original that has restarted meanwhile refuses
+        // rightly, because the copy took over while it was away.
+        let is_first =
+            first.zip(running()).is_some_and(|(first, now)| first.ptr_eq(&Arc::downgrade(&now)));
+        let was_there = match phase() {
+            Some(Phase::Serving) => true,
+            Some(Phase::Refusing(_)) => is_first,
+            _ => false,
+        };
         if !matches!(started, Err(StartError::Duplicate(_))) && was_there {
             let text = format!("a copy of {} was not rejected: {started:?}", original.name);
             world.observer.miscounted(text);
