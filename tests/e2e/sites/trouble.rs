@@ -134,7 +134,9 @@ async fn a_cluster_with_full_disks_can_be_copied_and_exported() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_site_receives_deletions_and_stops_no_purge() {
     let [mut fra, mut nyc] = Site::pair(SHORT_GRACE).await;
-    fra.ok("put carts expired v --ttl 1d").await;
+    // An expired value would not do: if it is freed first, its grace begins again after the clocks have moved.
+    put(&fra.cluster, "purged", "v").await;
+    delete(&fra.cluster, "purged").await;
     put(&fra.cluster, "deleted", "v").await;
     fra.share("carts", &nyc).await;
     nyc.stop(0).await;
