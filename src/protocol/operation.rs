@@ -454,7 +454,19 @@ fn unreached(what: &str, reached: &Reached, maybe_applied: bool) -> String {
             "{what}: the key is moving, and too few of its old or of its new replicas have responded; {advice}"
         );
     }
-    format!("{what}: {got} of {required} responses, from {n} replicas; {advice}")
+    format!(
+        "{what}: {got} of {required} responses, from {n} replicas{}; {advice}",
+        full_disks(reached)
+    )
+}
+
+fn full_disks(reached: &Reached) -> String {
+    let full = reached.replicas.iter().filter(|it| it.outcome == ReplicaOutcome::DiskFull);
+    match &Vec::from_iter(full.map(|it| it.node.as_str()))[..] {
+        [] => String::new(),
+        [one] => format!("; the disk of {one} is full: make room there"),
+        several => format!("; the disks of {} are full: make room there", several.join(", ")),
+    }
 }
 
 impl From<u128> for EtagSet {

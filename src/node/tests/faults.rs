@@ -281,7 +281,12 @@ async fn a_full_node_forwards_its_writes_to_other_replicas() {
         assert_eq!(world.values(1, &key).await, ["if it is there"]);
         assert!(world.stored(1, &key).is_none());
     }
-    (2..=3).for_each(|i| world.member(i).store.leave_free(Some(0)));
+    world.member(2).store.leave_free(Some(0));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let error = world.put(3, &path("b", "lone"), "v").send().await.unwrap_err().to_string();
+    let named = ["node-1, node-2", "node-2, node-1"].map(|it| format!("disks of {it} are full"));
+    assert!(named.iter().any(|text| error.contains(text)), "{error}");
+    world.member(3).store.leave_free(Some(0));
     tokio::time::sleep(Duration::from_secs(1)).await;
     let refused = world.put(1, &path("b", "k"), "v").send().await;
     assert!(matches!(refused, Err(OperationError::DiskFull { .. })), "{refused:?}");
