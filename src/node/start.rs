@@ -391,6 +391,7 @@ impl Node {
         self.buckets.drops.start();
         self.buckets.founder.start();
         self.access.start();
+        self.disk.keep_garbage_count().await;
         if *self.runtime.phase.borrow() == Phase::Serving {
             let epoch = self.layout.get().map_or(0, |layout| layout.state.epoch.get());
             tracing::info!(epoch, "serving");
@@ -542,6 +543,7 @@ impl Node {
                 let gate = self.replica.locks.close_gate().await;
                 // Without saved trees, the next start only has more to read.
                 drop(self.replica.trees.save(&gate).await);
+                drop(self.disk.store_garbage_count().await);
                 let is_uncompared = self.replica.uncompared.is_any();
                 self.greetings.past.change(|lineage| lineage.is_uncompared = is_uncompared).await?;
                 self.disk.directory().mark_clean_stop(self.runtime.opened.boot.this.number).await

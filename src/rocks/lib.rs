@@ -707,6 +707,14 @@ impl Store for RocksStore {
         }
     }
 
+    fn garbage_bytes(&self) -> u64 {
+        self.inner.garbage.shrunk_bytes()
+    }
+
+    fn note_garbage(&self, bytes: u64) {
+        self.inner.garbage.note_shrunk(bytes);
+    }
+
     fn note_dropped(&self, space: Space, ranges: Vec<KeyRange>) {
         self.inner.garbage.note_dropped(space, ranges);
     }

@@ -41,7 +41,7 @@ pub(super) fn register_time_samples(metrics: &Metrics, node: &Arc<Node>) {
     let node = Arc::downgrade(node);
     metrics.register_samples(move || {
         let Some(node) = node.upgrade() else { return Vec::new() };
-        let (now_ms, seconds) = (node.wall_ms(), |ms: u64| ms as f64 / 1_000.0);
+        let (now_ms, seconds) = (node.own_clock_ms(), |ms: u64| ms as f64 / 1_000.0);
         let mut samples = vec![
             Sample::gauge("clock_seconds", "The node's clock, in seconds since 1970", seconds(now_ms)),
             Sample::gauge(

@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep};
 use super::history::{Claim, ClientOutcome, Known, Reach, Request, ValueId, request_id, value_id};
 use super::scenario::{Call, KeyKind, Step, With};
 use super::world::World;
+use starling_node::Node;
 use starling_node::operation::{
     Freshness, Get, GetAnswer, ListAnswer, ListError, RequestOptions, Service, Write,
 };
-use starling_node::{Clock, Node};
 use starling_protocol::causality::{Content, Dot, Intent, Shown, Value, Version};
 use starling_protocol::operation::{
     Acks, Condition, EtagSet, Mutation, OperationError, Seen, WriteAnswer,
@@ -175,7 +175,7 @@ impl Client {
         let number = self.world.history.begin(self.number, step.key, Request::Read);
         let terms = self.terms(step, number);
         let get = Get { path, version: None, with_bodies: true, terms };
-        let begun_ms = self.world.machines[step.node].clock.wall_ms();
+        let begun_ms = self.world.machines[step.node].time_ms();
         let answer = self.send(step, number, move |node| {
             Box::pin(async move { ClientAnswer::Read(Box::new(node.get(get).await)) })
         });
@@ -199,7 +199,7 @@ impl Client {
     ) -> ClientOutcome {
         let key = step.key;
         // The clock may have jumped back during the read. So take the lower of its readings before and after the read.
-        let clock_ms = begun_ms.min(self.world.machines[step.node].clock.wall_ms());
+        let clock_ms = begun_ms.min(self.world.machines[step.node].time_ms());
         let shown = shown_versions(&answer.shown);
         let mut known = Known {
             dots: shown.iter().map(|(dot, _)| *dot).collect(),

@@ -136,7 +136,7 @@ fn parse_bug(name: &str) -> Result<PlantedBug, String> {
             .chain(PlantedBug::OF_CHANGES)
             .chain(PlantedBug::OF_DOCUMENTS)
             .chain([PlantedBug::UndoNeverYields, PlantedBug::HandoverNotAwaited])
-            .chain([PlantedBug::RoundSharesProbe])
+            .chain([PlantedBug::RoundSharesProbe, PlantedBug::ClockNotOutvoted])
             .chain(PlantedBug::OF_INDEXES)
             .chain(PlantedBug::OF_SESSIONS)
             .chain(PlantedBug::OF_EXACT_SESSIONS)

@@ -545,6 +545,14 @@ pub trait Store: Send + Sync + 'static {
     /// without waiting for further writes.
     fn note_shrunk(&self, _before_bytes: u64, _after_bytes: u64) {}
 
+    /// The bytes from [`Self::note_shrunk`] that the store has yet to free. It keeps this count only in memory.
+    fn garbage_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Adds the [`Self::garbage_bytes`] of an earlier start.
+    fn note_garbage(&self, _bytes: u64) {}
+
     /// Tells the store that entries in these ranges were deleted for good. It frees their space within minutes.
     fn note_dropped(&self, _space: Space, _ranges: Vec<KeyRange>) {}
 

@@ -143,6 +143,8 @@ pub enum MetaKey {
     Alarms,
     /// The sites that have confirmed feature level 5. From that level on.
     RankReaders,
+    /// The bytes of replaced values that the store has yet to free. From feature level 5 on.
+    Garbage,
 }
 
 impl MetaKey {
@@ -183,6 +185,7 @@ impl MetaKey {
             Self::Fence(vnode) => [FENCE_PREFIX, &vnode_key(*vnode)].concat().into(),
             Self::Alarms => Bytes::from_static(b"alarms"),
             Self::RankReaders => Bytes::from_static(b"rank-readers"),
+            Self::Garbage => Bytes::from_static(b"garbage"),
             Self::Seat(group) => [SEAT_PREFIX, &group.get().to_be_bytes()].concat().into(),
         }
     }
@@ -215,6 +218,7 @@ impl MetaKey {
             b"last-accepted" => Some(Self::LastAccepted),
             b"alarms" => Some(Self::Alarms),
             b"rank-readers" => Some(Self::RankReaders),
+            b"garbage" => Some(Self::Garbage),
             _ if bytes.starts_with(FENCE_PREFIX) => {
                 parse_vnode_key(&bytes[FENCE_PREFIX.len()..]).map(Self::Fence)
             }
@@ -583,6 +587,7 @@ mod tests {
             MetaKey::Drop,
             MetaKey::PullNotes,
             MetaKey::RankReaders,
+            MetaKey::Garbage,
             MetaKey::UnreportedLoss,
             MetaKey::StateDelta,
             MetaKey::SavedTrees(1),

@@ -144,6 +144,9 @@ pub const OUTLINES_SINCE: FeatureLevel = FeatureLevel(5);
 /// From this level on, an expired value gives up its bytes before its key is purged, and nodes count such bytes.
 pub const FREEING_SINCE: FeatureLevel = FeatureLevel(5);
 
+/// From this level on, nodes tell each other their clocks, and a majority outvotes a wrong one.
+pub const CLOCK_VOTES_SINCE: FeatureLevel = FeatureLevel(5);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 7] =

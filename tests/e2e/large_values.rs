@@ -141,6 +141,32 @@ async fn expired_values_free_their_space_by_themselves_and_a_retry_revives_none(
     assert!(expired_bytes(&cluster).await.is_null());
 }
 
+/// Only both parts together are half of the records, which the store frees without a wait.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn small_values_that_were_deleted_before_and_after_a_restart_are_freed_together() {
+    const SMALL_BYTES: usize = 10_000;
+    let mut cluster = Cluster::with_large_memtables(1).await;
+    for key in 0..1_000 {
+        let value = incompressible(&key.to_string(), SMALL_BYTES);
+        cluster.ask(0, Request::put(format!("/v1/kv/b/{key}"), value)).await.expect(204);
+    }
+    for part in [0..300, 300..600] {
+        assert!(cluster.sigterm(0).await.success());
+        cluster.launch(0);
+        cluster.wait_ready().await;
+        for key in part {
+            cluster.ask(0, Request::delete(format!("/v1/kv/b/{key}"))).await.expect(204);
+        }
+    }
+    eventually("the space returns", Duration::from_secs(60), || async {
+        let files = fs::read_dir(cluster.nodes[0].data_dir()).expect("a data directory").flatten();
+        let data_files = files.filter(|file| file.path().extension().is_some_and(|it| it == "sst"));
+        let bytes: u64 = data_files.map(|file| file.metadata().map_or(0, |it| it.len())).sum();
+        bytes < 500 * SMALL_BYTES as u64
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expired_values_are_counted_and_a_clear_frees_them_before_their_grace() {
     let cluster = Cluster::start(1).await;

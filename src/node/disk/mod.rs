@@ -7,6 +7,7 @@ mod copies;
 mod deleted_runs;
 pub mod directory;
 pub mod files;
+mod garbage;
 pub mod prefetch;
 pub mod releases;
 mod renewal;
@@ -70,6 +71,7 @@ pub struct Disk {
     /// The number of failed batches before the last fsync of [`Disk::settle_failures`].
     settled_failures: AtomicU64,
     reported_files: Mutex<BTreeSet<FileNotice>>,
+    stored_garbage_bytes: AtomicU64,
 }
 
 impl Disk {
@@ -84,6 +86,7 @@ impl Disk {
             failed_batches: AtomicU64::new(0),
             settled_failures: AtomicU64::new(0),
             reported_files: Mutex::default(),
+            stored_garbage_bytes: AtomicU64::new(0),
         }
     }
 

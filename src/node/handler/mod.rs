@@ -21,14 +21,14 @@ use crate::peers::calls::{CallOptions, deadline_of, narrowed};
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::{Phase, Runtime};
 use starling_peer::messages::{
-    Answer, Aside, Asker, BundleForm, Envelope, Gossip, KeyAnswer, Mark, Refusal, Reply, Request,
-    decode_request, decode_with, encode_reply,
+    Answer, Aside, Asker, BundleForm, Envelope, ExactAnswer, Gossip, KeyAnswer, Refusal, Reply,
+    Request, decode_request, decode_with, encode_reply,
 };
 use starling_peer::{Caller, Handler, Lane};
 use starling_protocol::cluster::{StampedState, Standing, StateStamp};
 use starling_storage::BoxFuture;
 use starling_telemetry::{Scope, Span};
-use starling_types::{NodeId, TraceParent};
+use starling_types::{CLOCK_VOTES_SINCE, NodeId, TraceParent};
 
 impl Handler for Node {
     fn call(self: Arc<Self>, caller: Caller, request: Bytes) -> BoxFuture<'static, Bytes> {
@@ -36,12 +36,7 @@ impl Handler for Node {
         Box::pin(async move {
             let reply = self.reply(&caller, &request).await;
             drop(tracked);
-            self.runtime.memory.peers.count(written(
-                &self.runtime,
-                &reply,
-                self.peers.starts.own_mark(),
-                request.first().copied(),
-            ))
+            self.runtime.memory.peers.count(written(&self, &reply, request.first().copied()))
         })
     }
 
@@ -86,7 +81,8 @@ impl ThisNode for Node {
 }
 
 /// Encodes a response in the message version of its request.
-fn written(runtime: &Runtime, reply: &Reply, mark: Mark, version: Option<u8>) -> Bytes {
+fn written(node: &Node, reply: &Reply, version: Option<u8>) -> Bytes {
+    let runtime = &node.runtime;
     let spoken = runtime.release.messages;
     let version = version.filter(|version| spoken.include(*version));
     let version = version.unwrap_or(spoken.newest());
@@ -124,7 +120,15 @@ fn written(runtime: &Runtime, reply: &Reply, mark: Mark, version: Option<u8>) ->
     );
     let strain = moves_data.then(|| runtime.clients.report()).flatten();
     let strain = strain.map(|strain| (100.0 * strain).round() as u8);
-    encode_reply(reply, version, Aside { time_ms, mark: Some(mark), strain, ..Aside::default() })
+    // A node hears these before it serves, regularly, and before it leads an exact bucket.
+    let is_regular = match reply {
+        Ok(Answer::Exact(answer)) => matches!(**answer, ExactAnswer::Taken),
+        other => matches!(other, Ok(Answer::Greeted(_) | Answer::Health(_))),
+    };
+    let tells_clock = is_regular && node.layout.level() >= CLOCK_VOTES_SINCE;
+    let own_clock_ms = tells_clock.then(|| runtime.clock.wall_ms());
+    let mark = Some(node.peers.starts.own_mark());
+    encode_reply(reply, version, Aside { time_ms, mark, strain, own_clock_ms, ..Aside::default() })
         .or_else(|_| encode_reply(&not_serving, version, Aside::default()))
         .expect("every version has refusals")
 }

@@ -44,6 +44,8 @@ pub(super) struct HealthWatch {
     /// The number of clients' requests at the last ping.
     requests: u64,
     repeated_at: Instant,
+    clocks_read_at: Option<Instant>,
+    is_clock_outvoted: bool,
 }
 
 impl Recurring for HealthWatch {
@@ -74,6 +76,7 @@ impl Recurring for HealthWatch {
             self.publish(&layout).await;
             self.ping(&layout);
             self.repeat_notices(&layout);
+            self.read_clocks(&layout);
         }
         RoundOutcome::Done
     }
@@ -91,6 +94,8 @@ impl HealthWatch {
             pinged_at: Instant::now(),
             requests: 0,
             repeated_at: Instant::now(),
+            clocks_read_at: None,
+            is_clock_outvoted: false,
         };
         watch.set_gauges();
         watch
@@ -188,6 +193,35 @@ impl HealthWatch {
         for resource in Resource::ALL {
             self.health.runtime.metrics.sick(resource.name(), self.notice.slow == Some(resource));
         }
+    }
+
+    /// Reads the clocks that no other call has read lately. While this node's is outvoted, reads all: they may have
+    /// been set too.
+    fn read_clocks(&mut self, layout: &Layout) {
+        let runtime = &self.health.runtime;
+        let is_outvoted = runtime.is_clock_outvoted();
+        if is_outvoted == self.is_clock_outvoted
+            && self.clocks_read_at.is_some_and(|at| at.elapsed() < REPEAT_EVERY)
+        {
+            return;
+        }
+        if is_outvoted && !self.is_clock_outvoted {
+            let ahead_ms = runtime.clock.wall_ms().wrapping_sub(runtime.agreed_ms()).cast_signed();
+            tracing::warn!(
+                ahead_ms,
+                "this node's clock differs from most others, so it uses their time"
+            );
+        } else if !is_outvoted && self.is_clock_outvoted {
+            tracing::info!("this node uses its own clock again");
+        }
+        self.is_clock_outvoted = is_outvoted;
+        self.clocks_read_at = Some(Instant::now());
+        let clocks = &runtime.peer_clocks;
+        clocks.retain(|disk| layout.others().any(|peer| peer.incarnation == disk));
+        let steady = runtime.clock.steady();
+        let due =
+            layout.others().filter(|it| is_outvoted || !clocks.is_recent(it.incarnation, steady));
+        self.health.send(due, HealthAsk::Ping);
     }
 
     /// Makes up for lost notices.

@@ -7,14 +7,15 @@ use std::time::Duration;
 use super::copies::Copies;
 use super::groups::ReportedGroup;
 use super::verdict::{
-    Away, Change, DifferingLimit, ExpiringToken, Facts, PullFacts, SickNode, UnreadyIndex,
+    Away, Change, DifferingLimit, ExpiredBytes, ExpiringToken, Facts, PullFacts, SickNode,
+    UnreadyIndex,
 };
 use super::{Overview, ReportedStatus, clocks};
 use crate::buckets::REMOVAL_TASK;
 use crate::exact::COPY_TASK;
 use crate::layout::{Layout, Peer};
 use crate::links::Pull;
-use crate::repair::REPAIR_TASK;
+use crate::repair::{REPAIR_TASK, may_hurry};
 use crate::replica::trees::TREE_TASK;
 use crate::transfer::REFILL_TASK;
 use crate::view::{ClusterView, NodeRole, NodeState, PhaseView, TaskState};
@@ -262,6 +263,19 @@ impl Look<'_> {
         targets.into_iter().filter(is_up).collect()
     }
 
+    fn expired_bytes(&self) -> Option<ExpiredBytes> {
+        let reported = self.statuses().filter_map(|(_, status)| status.expired.clone());
+        let (bucket, bytes) = reported.max_by_key(|(_, bytes)| *bytes)?;
+        let features = &self.layout.state.features;
+        Some(ExpiredBytes {
+            bytes,
+            sites: features.sites().of(&bucket).map(|(name, _)| name.clone()).collect(),
+            has_documents: features.has_documents(&bucket),
+            may_hurry: may_hurry(self.layout, &bucket),
+            bucket,
+        })
+    }
+
     /// The certificates that expire soon, with the seconds left. Includes down nodes, because an expired certificate
     /// makes a running node look down.
     fn certificates(&self, now_ms: u64) -> Vec<(NodeId, i64)> {
@@ -396,7 +410,7 @@ impl Overview {
             alarms: raised.map(|(id, status)| (id.clone(), status.alarms.clone())).collect(),
             files: look.files(),
             full: look.those(is_full),
-            expired: look.statuses().filter_map(|(_, it)| it.expired.clone()).max_by_key(|it| it.1),
+            expired: look.expired_bytes(),
             failing: look.those(|status| status.refuses_writes.is_some() && !is_full(status)),
             change: look.change(),
             filling: look.filling(),

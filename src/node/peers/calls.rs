@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::layout::{Layout, Peer};
 use crate::peers::Peers;
+use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{
     Answer, Aside, Envelope, EnvelopeRef, Refusal, Request, Unsayable, decode_reply, encode_request,
 };
@@ -419,6 +420,7 @@ impl Peers {
         let message = self.enveloped(version, stamp, outgoing);
         let bytes = message.map_err(|_| PeerFailure::Refused(Refusal::NotServing))?;
         let (lane, deadline) = (outgoing.lane, outgoing.deadline);
+        let sent_at = self.runtime.clock.steady();
         let answer = self.transport.call(address, lane, Written { version, bytes }, deadline).await;
         let bytes = answer.inspect_err(|error| {
             if *error == CallError::NotSent(NotSentReason::NoCommonVersion) {
@@ -432,6 +434,12 @@ impl Peers {
             Ok((Ok(answer), aside)) => {
                 if let Some(time_ms) = aside.time_ms {
                     self.runtime.adopt_time(time_ms, address.as_str());
+                }
+                if let Some((peer, clock_ms)) = outgoing.to.zip(aside.own_clock_ms)
+                    && !self.runtime.instruments.has(PlantedBug::ClockNotOutvoted)
+                {
+                    let call = sent_at..=self.runtime.clock.steady();
+                    self.runtime.peer_clocks.note(peer, clock_ms, call);
                 }
                 if let Some(percent) = aside.strain {
                     self.runtime.clients.record_peer(f64::from(percent) / 100.0);

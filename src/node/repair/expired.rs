@@ -40,6 +40,12 @@ const SHORT_GRACE: Duration = Duration::from_secs(120);
 /// The time between two searches while the disk runs full. Each further replica also waits this much longer before it leads.
 const URGENT_EVERY: Duration = Duration::from_secs(10);
 
+/// Whether a disk that runs full shortens a bucket's grace period. A single replica has no second clock to check its own,
+/// so an operator needs the whole period to notice a wrong one. Readers of changes may lag behind.
+pub fn may_hurry(layout: &Layout, bucket: &Bucket) -> bool {
+    layout.state.features.feed(bucket).is_none() && layout.state.factor_of(bucket).get() >= 2
+}
+
 /// Frees the expired values of a record, if it is exactly this one.
 struct FreeExpired {
     digest: u64,
@@ -79,7 +85,8 @@ impl Recurring for Freeing {
     }
 
     async fn round(&mut self, report: &Report) -> RoundOutcome {
-        self.0.clock_watch.look(&*self.0.runtime.clock);
+        // Only a reading notices a jump.
+        self.0.runtime.time().since_jump();
         let outcome = self.0.free_all(report).await;
         self.0.replica.count_expired_if_full().await;
         outcome.unwrap_or_else(|error| {
@@ -210,14 +217,18 @@ impl Repair {
         self.runtime.time().age_ms(date_ms).min(self.runtime.shared_ms().saturating_sub(date_ms))
     }
 
-    /// How long an expired value keeps its bytes. A single replica has no second clock to check its own,
-    /// so an operator needs the whole period to notice a wrong one. Readers of changes may lag behind.
+    /// Whether this replica may destroy expired values by its clock. Replicas check each other's clocks. A sole one
+    /// relies on an operator, who gets `gc_grace` to notice a wrong clock.
+    pub(super) fn trusts_clock(&self, layout: &Layout, vnode: VnodeId) -> bool {
+        layout.replicas_of(vnode).peers.len() >= 2
+            || self.runtime.time().since_jump() >= self.runtime.settings.gc_grace
+    }
+
+    /// How long an expired value keeps its bytes.
     fn freeing_grace_ms(&self, layout: &Layout, bucket: &Bucket, is_urgent: bool) -> u64 {
         let grace = self.runtime.settings.gc_grace;
-        let may_hurry = is_urgent
-            && layout.state.features.feed(bucket).is_none()
-            && layout.state.factor_of(bucket).get() >= 2;
-        (if may_hurry { grace.min(SHORT_GRACE) } else { grace }).as_millis() as u64
+        let hurries = is_urgent && may_hurry(layout, bucket);
+        (if hurries { grace.min(SHORT_GRACE) } else { grace }).as_millis() as u64
     }
 }
 

@@ -2,7 +2,6 @@
 //! frees the bytes of expired values (`expired`), and looks for damage (`scrub`, and `doubts` at startup).
 
 mod answers;
-mod clock_watch;
 mod doubts;
 mod exchange;
 mod expired;
@@ -33,6 +32,7 @@ use crate::runtime::Runtime;
 pub use self::doubts::Doubts;
 use self::exchange::Comparing;
 use self::expired::Freeing;
+pub use self::expired::may_hurry;
 pub use self::progress::REPAIR_TASK;
 use self::proofs::Proofs;
 use self::purge::Purging;
@@ -49,7 +49,6 @@ pub struct Repair {
     reach: Reach,
     links: Arc<Links>,
     turns: Turns,
-    clock_watch: clock_watch::ClockWatch,
     /// How far this node's replicas agree with others.
     pub proofs: Proofs,
 }
@@ -61,7 +60,6 @@ impl Repair {
             proofs: Proofs::new(&runtime, &layout, &replica.uncompared),
             disposal: Disposal::new(&replica),
             turns: Turns::new(runtime.settings.repair.max_bytes_per_second),
-            clock_watch: clock_watch::ClockWatch::new(&*runtime.clock),
             runtime,
             layout,
             disk,

@@ -47,7 +47,8 @@ impl<'a> Pass<'a> {
         let is_in_time =
             || terms.deadline.is_none_or(|at| !runtime.is_too_late(at, terms.suspended));
         if self.clock.is_none() && is_in_time() {
-            let (copied, wall_ms) = (runtime.last_stamp(), runtime.clock.wall_ms());
+            let copied = runtime.last_stamp();
+            let wall_ms = runtime.agreed_ms();
             self.clock = Some(MintClock { hlc: Hlc::new(copied), copied, wall_ms });
         }
         self.clock.as_mut().map(|clock| clock.hlc.tick_after(clock.wall_ms, after_s))

@@ -328,6 +328,8 @@ pub enum PlantedBug {
     /// The new minter begins before the old one's writes have their outcomes. The moment is too short for random runs, so
     /// `tests/sick_nodes.rs` aims at it.
     HandoverNotAwaited,
+    /// A node goes by its own clock, although most others differ.
+    ClockNotOutvoted,
     /// Reads ask a sick replica as early as a healthy one.
     SickReplicaRead,
     /// An expired value gives up its bytes as soon as one replica's clock allows it.

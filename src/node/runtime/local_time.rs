@@ -26,16 +26,42 @@ pub struct LocalTime<'a> {
     reading: &'a LastReading,
 }
 
-/// The last synchronization with the wall clock; `None` before the first.
+/// The state of local time; `None` before the first reading.
 pub type LastReading = Mutex<Option<ClockReading>>;
 
 /// A simultaneous reading of the wall clock and the monotonic clock.
 #[derive(Clone, Copy, Debug)]
-pub struct ClockReading {
+struct Moment {
     wall_ms: u64,
     steady: Duration,
+}
+
+impl Moment {
+    /// The wall time at a later moment, if nobody has set the clock.
+    fn continued_ms(self, later: Self) -> u64 {
+        self.wall_ms.saturating_add(later.steady.saturating_sub(self.steady).as_millis() as u64)
+    }
+
+    fn has_jumped_since(self, earlier: Self) -> bool {
+        self.wall_ms.saturating_sub(earlier.continued_ms(self)) > MAX_BEHIND_MS
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct ClockReading {
+    /// Local time continues from this moment.
+    base: Moment,
+    latest: Moment,
     /// Items with an earlier date age from this time.
     counts_from_ms: u64,
+    /// The monotonic time of the first reading, or of the last jump forward.
+    jumped_at: Duration,
+}
+
+impl ClockReading {
+    fn now_ms(&self) -> u64 {
+        self.base.continued_ms(self.latest)
+    }
 }
 
 impl<'a> LocalTime<'a> {
@@ -45,42 +71,47 @@ impl<'a> LocalTime<'a> {
 
     /// The date for items that are stored now.
     pub fn now_ms(self) -> u64 {
-        self.read().0
+        self.read().now_ms()
     }
 
     /// The time from which an item with this date ages. This is the date itself, unless it lies in the future or before
     /// a forward jump of the wall clock.
     pub fn counts_from(self, date_ms: u64) -> u64 {
-        let (now_ms, counts_from_ms) = self.read();
-        date_ms.clamp(counts_from_ms, now_ms)
+        let reading = self.read();
+        date_ms.clamp(reading.counts_from_ms, reading.now_ms())
     }
 
     /// A lower bound on the age of an item with this date, in ms.
     pub fn age_ms(self, date_ms: u64) -> u64 {
-        let (now_ms, counts_from_ms) = self.read();
-        now_ms - date_ms.clamp(counts_from_ms, now_ms)
+        let reading = self.read();
+        reading.now_ms() - date_ms.clamp(reading.counts_from_ms, reading.now_ms())
     }
 
-    /// Returns the current time, and the earliest time from which items age.
-    fn read(self) -> (u64, u64) {
+    /// For how long the wall clock has run without a jump forward, even to a time that it has shown before.
+    pub fn since_jump(self) -> Duration {
+        let reading = self.read();
+        reading.latest.steady.saturating_sub(reading.jumped_at)
+    }
+
+    fn read(self) -> ClockReading {
         let mut last = self.reading.lock();
-        let (wall_ms, steady) = (self.clock.wall_ms(), self.clock.steady());
-        let Some(reading) = *last else {
-            *last = Some(ClockReading { wall_ms, steady, counts_from_ms: 0 });
-            return (wall_ms, 0);
-        };
-        let passed = steady.saturating_sub(reading.steady);
-        let now_ms = reading.wall_ms.saturating_add(passed.as_millis() as u64);
-        let behind_ms = wall_ms.saturating_sub(now_ms);
-        if behind_ms <= MAX_BEHIND_MS {
-            return (now_ms, reading.counts_from_ms);
+        let now = Moment { wall_ms: self.clock.wall_ms(), steady: self.clock.steady() };
+        let first =
+            ClockReading { base: now, latest: now, counts_from_ms: 0, jumped_at: now.steady };
+        let reading = last.get_or_insert(first);
+        if now.has_jumped_since(reading.latest) {
+            reading.jumped_at = now.steady;
         }
-        tracing::warn!(
-            by_ms = behind_ms,
-            "the wall clock was put forward: waiting periods of hints and tombstones restart"
-        );
-        *last = Some(ClockReading { wall_ms, steady, counts_from_ms: wall_ms });
-        (wall_ms, wall_ms)
+        reading.latest = now;
+        if now.has_jumped_since(reading.base) {
+            tracing::warn!(
+                by_ms = now.wall_ms - reading.now_ms(),
+                "the wall clock was put forward: waiting periods of hints and tombstones restart"
+            );
+            reading.base = now;
+            reading.counts_from_ms = now.wall_ms;
+        }
+        *reading
     }
 }
 

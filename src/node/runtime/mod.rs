@@ -8,6 +8,7 @@ pub mod instruments;
 pub mod local_time;
 pub mod opened;
 pub mod pace;
+mod peer_clocks;
 pub mod process;
 mod pulse;
 pub mod recent_reads;
@@ -35,6 +36,7 @@ use self::clients::Clients;
 use self::due::Due;
 use self::generations::Generations;
 use self::instruments::Instruments;
+use self::peer_clocks::PeerClocks;
 use self::process::Process;
 use self::pulse::Pulse;
 use self::runner::Reports;
@@ -75,6 +77,7 @@ pub struct Runtime {
     /// The state of the data directory when it was opened.
     pub opened: Opened,
     pub clock: Arc<dyn Clock>,
+    pub peer_clocks: PeerClocks,
     pub random: Randomness,
     /// The file with this node's admin token.
     pub admin: Option<Arc<dyn AdminFile>>,
@@ -117,6 +120,7 @@ impl Runtime {
             settings,
             opened,
             clock,
+            peer_clocks: PeerClocks::default(),
             random,
             admin,
             metrics,
@@ -194,7 +198,7 @@ impl Runtime {
     /// Creates the stamp for a new version. `after_s` is the date of the key's last change ([`Hlc::tick_after`]).
     pub fn next_stamp(&self, after_s: Option<u64>) -> HlcStamp {
         let mut hlc = self.hlc.lock();
-        hlc.tick_after(self.clock.wall_ms(), after_s)
+        hlc.tick_after(self.agreed_ms(), after_s)
     }
 
     /// The latest stamp given out or adopted.
@@ -209,11 +213,11 @@ impl Runtime {
         *hlc = Hlc::new(if hlc.last() == copied { last } else { hlc.last().max(last) });
     }
 
-    /// The time that nodes exchange and by which values expire, in ms since 1970: the later of the wall time and the
-    /// latest stamp seen.
+    /// The time that nodes exchange and by which values expire, in ms since 1970: the later of the agreed wall time
+    /// and the latest stamp seen.
     pub fn shared_ms(&self) -> u64 {
         let hlc = self.hlc.lock();
-        hlc.now_ms(self.clock.wall_ms())
+        hlc.now_ms(self.agreed_ms())
     }
 
     /// Adopts the time that a peer has sent with a read. Returns the drift instead if that time is too far ahead.
@@ -230,7 +234,8 @@ impl Runtime {
         &self,
         records: impl Iterator<Item = (T, &'a Record)>,
     ) -> Vec<(T, Drift)> {
-        let (mut hlc, wall_ms) = (self.hlc.lock(), self.clock.wall_ms());
+        let mut hlc = self.hlc.lock();
+        let wall_ms = self.agreed_ms();
         let observe = |(tag, record): (T, &Record)| {
             let newest = record.versions().iter().map(|version| version.stamp()).max()?;
             Some((tag, hlc.observe(newest, wall_ms).err()?))
@@ -240,7 +245,7 @@ impl Runtime {
 
     fn adopt(&self, stamp: HlcStamp) -> Option<Drift> {
         let mut hlc = self.hlc.lock();
-        hlc.observe(stamp, self.clock.wall_ms()).err()
+        hlc.observe(stamp, self.agreed_ms()).err()
     }
 
     /// Reports that a peer has sent a version whose stamp is too far ahead.

@@ -44,6 +44,11 @@ impl Node {
         })
     }
 
+    /// The machine's wall clock in ms since 1970, even if the other nodes outvote it.
+    pub fn own_clock_ms(&self) -> u64 {
+        self.runtime.clock.wall_ms()
+    }
+
     /// When the cluster's last complete backup ended, in ms since 1970.
     pub fn last_backup_ms(&self) -> Option<u64> {
         self.layout.get()?.state.features.last_backup_ms()

@@ -516,6 +516,6 @@ impl Service for Arc<Node> {
     }
 
     fn wall_ms(&self) -> u64 {
-        self.runtime.clock.wall_ms()
+        self.runtime.agreed_ms()
     }
 }

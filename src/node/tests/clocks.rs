@@ -133,7 +133,8 @@ async fn a_hint_stored_while_a_clock_was_ahead_still_ages() {
 async fn a_clock_that_was_a_year_ahead_does_not_win_later_lww_conflicts() {
     let lww = BucketSettings { resolve: Resolve::Lww, ..BucketSettings::default() };
     let bucket = Bucket::new("lww").expect("valid");
-    let world = World::new(3).configure(|s| s.buckets = [(bucket, lww)].into()).started().await;
+    let world = World::new(3).without_clock_votes();
+    let world = world.configure(|s| s.buckets = [(bucket, lww)].into()).started().await;
     world.settle().await;
     let (early, late) = (path("lww", "early"), path("lww", "late"));
     world.clock(1).set_ahead(YEAR_MS);

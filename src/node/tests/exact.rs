@@ -33,7 +33,7 @@ async fn with_exact_bucket(world: World) -> World {
     world
 }
 
-async fn leader(world: &World, through: usize) -> Option<usize> {
+pub(super) async fn leader(world: &World, through: usize) -> Option<usize> {
     let leader = world.member(through).node.exact_group(&bucket()).await?.leader?;
     (1..=3).find(|node| id(*node) == leader)
 }

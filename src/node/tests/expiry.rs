@@ -1,6 +1,7 @@
 //! Values that expire: they read as deleted from their date on, and are purged like deletions.
 
 mod freeing;
+mod wrong_clocks;
 
 use std::time::Duration;
 
@@ -110,7 +111,9 @@ async fn once_a_value_has_expired_for_one_reader_it_has_for_all() {
 
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_is_a_year_ahead_expires_nothing_for_others() {
-    let world = three().await;
+    let world = World::new(3).without_clock_votes().configure(|settings| settings.gc_grace = GRACE);
+    let world = world.started().await;
+    world.settle().await;
     let key = path("b", "k");
     world.put(1, &key, "v").ttl("1h").level(Level::All).ok().await;
     world.clock(3).set_ahead(YEAR_MS);

@@ -175,7 +175,7 @@ async fn a_job_is_claimed_once_and_a_counter_loses_no_increment() {
 
 #[tokio::test(start_paused = true)]
 async fn writes_go_on_while_the_first_replica_is_silent_or_its_clock_is_ahead() {
-    let world = World::new(3).started().await;
+    let world = World::new(3).without_clock_votes().started().await;
     world.settle().await;
     let keys: Vec<KeyPath> = (0..12).map(|i| path("b", &format!("key-{i}"))).collect();
     world.clock(1).set_ahead(60_000);

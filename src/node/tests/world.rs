@@ -139,6 +139,11 @@ impl World {
         Self { starts: 1_000 * number, sites: Some(transport), ..self }
     }
 
+    /// Lets each node go by its own clock, as if it knew no majority.
+    pub(super) fn without_clock_votes(self) -> Self {
+        Self { bug: Some(PlantedBug::ClockNotOutvoted), ..self }
+    }
+
     pub(super) fn durability(&self) -> Durability {
         self.template.durability
     }

@@ -29,6 +29,10 @@ const SENDER: u32 = 4;
 const STRAIN: u32 = 5;
 const STRAIN_SINCE: u8 = 14;
 
+/// The tag of `Aside::own_clock_ms`.
+const OWN_CLOCK: u32 = 6;
+const OWN_CLOCK_SINCE: u8 = 16;
+
 /// The first protocol version that carries `Aside::mark` and `Aside::sender`.
 const MARKS_SINCE: u8 = 13;
 
@@ -46,6 +50,8 @@ pub struct Aside {
     /// How overloaded the sender is in serving its clients, from 0 to 100. Sent in responses to background work, so
     /// that the requester can slow down. `None` if the sender has served no client lately.
     pub strain: Option<u8>,
+    /// The wall clock of the sender's machine, in ms since 1970. Unlike `time_ms`, it follows no other node.
+    pub own_clock_ms: Option<u64>,
 }
 
 impl Aside {
@@ -76,6 +82,9 @@ impl Aside {
         if let Some(strain) = self.strain.filter(|_| version >= STRAIN_SINCE) {
             add(STRAIN, &[strain]);
         }
+        if let Some(clock_ms) = self.own_clock_ms.filter(|_| version >= OWN_CLOCK_SINCE) {
+            add(OWN_CLOCK, postcard::to_slice(&clock_ms, buffer).expect("a number fits"));
+        }
     }
 
     /// Reads tagged fields, and skips unknown ones. `None` if the bytes are malformed.
@@ -91,6 +100,7 @@ impl Aside {
                 MARK => aside.mark = Mark::from_bytes(value),
                 SENDER => aside.sender = postcard::from_bytes(value).ok(),
                 STRAIN => aside.strain = value.first().copied(),
+                OWN_CLOCK => aside.own_clock_ms = postcard::from_bytes(value).ok(),
                 _ => {}
             }
         }

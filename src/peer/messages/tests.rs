@@ -106,6 +106,16 @@ fn strain_is_sent_since_version_14() {
 }
 
 #[test]
+fn the_own_clock_is_sent_since_version_16() {
+    let aside = Aside { own_clock_ms: Some(u64::MAX), ..Aside::default() };
+    let reply: Reply = Ok(super::Answer::Kept);
+    for (version, heard) in [(15, Aside::default()), (16, aside)] {
+        let bytes = encode_with(&reply, version, aside).expect("encodes");
+        assert_eq!(decode_with::<Reply>(&bytes, SPOKEN).expect("decodes").1, heard);
+    }
+}
+
+#[test]
 fn the_first_version_neither_encodes_nor_decodes_later_messages() {
     let later = envelope(Request::Upgrade(UpgradeAsk::Tell));
     assert_eq!(encode(&later, 11), Err(Unsayable(11)));

@@ -46,16 +46,22 @@ const MOST_PIECE_BYTES: u64 = 1 << 30;
 /// The pause after a pass, as a multiple of the time that its compactions took.
 const REST: u32 = 4;
 
-/// The node's reports since the last check.
+/// The node's reports.
 #[derive(Default)]
 pub(crate) struct Garbage {
+    /// Counts until a pass has ended.
     shrunk_bytes: AtomicU64,
+    /// Emptied by each check.
     dropped: Mutex<BTreeMap<Space, Vec<KeyRange>>>,
 }
 
 impl Garbage {
     pub(crate) fn note_shrunk(&self, bytes: u64) {
         self.shrunk_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn shrunk_bytes(&self) -> u64 {
+        self.shrunk_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn note_dropped(&self, space: Space, ranges: Vec<KeyRange>) {
@@ -76,6 +82,8 @@ struct Pass {
     /// The keys that are left.
     range: KeyRange,
     took: Duration,
+    /// The replaced values that it frees.
+    shrunk_bytes: u64,
 }
 
 /// Decides when a pass is due, and runs it.
@@ -121,14 +129,16 @@ impl Collector {
         let piece_bytes = ((free_bytes - reserve) / 2).clamp(LEAST_PIECE_BYTES, MOST_PIECE_BYTES);
         if pass.compact_piece(database, piece_bytes) {
             self.rested_at = now + pass.took * (1 + REST);
+            self.reports.shrunk_bytes.fetch_sub(pass.shrunk_bytes, Ordering::Relaxed);
+            self.shrunk_bytes -= pass.shrunk_bytes;
             self.pass = None;
         }
     }
 
     fn take_reports(&mut self, database: &Database, now: Instant) {
-        let shrunk_bytes = self.reports.shrunk_bytes.swap(0, Ordering::Relaxed);
-        if shrunk_bytes > 0 {
-            self.shrunk_bytes += shrunk_bytes;
+        let shrunk_bytes = self.reports.shrunk_bytes();
+        if shrunk_bytes > self.shrunk_bytes {
+            self.shrunk_bytes = shrunk_bytes;
             self.shrunk_at = now;
         }
         let dropped = std::mem::take(&mut *self.reports.dropped.lock());
@@ -154,16 +164,15 @@ impl Collector {
         let parts = if is_quiet { BYTES_FOR_EACH_SHRUNK_WHEN_QUIET } else { BYTES_FOR_EACH_SHRUNK };
         let shrunk = Estimate { bytes: self.shrunk_bytes, range: KeyRange::all() };
         if shrunk.is_worth_a_pass(database, Space::Records, parts) {
-            self.shrunk_bytes = 0;
             self.dropped.remove(&Space::Records);
-            return Some(Pass { space: Space::Records, range: shrunk.range, took: Duration::ZERO });
+            return Some(Pass::new(Space::Records, shrunk.range, shrunk.bytes));
         }
         let is_worth = |(space, estimate): &(&Space, &Estimate)| {
             estimate.is_worth_a_pass(database, **space, BYTES_FOR_EACH_DROPPED)
         };
         let space = *self.dropped.iter().find(is_worth)?.0;
         let estimate = self.dropped.remove(&space)?;
-        Some(Pass { space, range: estimate.range, took: Duration::ZERO })
+        Some(Pass::new(space, estimate.range, 0))
     }
 }
 
@@ -176,6 +185,10 @@ impl Estimate {
 }
 
 impl Pass {
+    fn new(space: Space, range: KeyRange, shrunk_bytes: u64) -> Self {
+        Self { space, range, took: Duration::ZERO, shrunk_bytes }
+    }
+
     /// Returns whether the pass has ended. A piece that fails is compacted again.
     fn compact_piece(&mut self, database: &Database, piece_bytes: u64) -> bool {
         let mut files = database.db().live_files().unwrap_or_default();

@@ -6,7 +6,6 @@ use futures_util::future::join_all;
 use super::{Client, ClientAnswer, NoAnswer, Sending};
 use crate::history::{Claim, ClientOutcome, Request};
 use crate::scenario::{FREE_KEYS, Step};
-use starling_node::Clock;
 use starling_node::operation::{Get, GetAnswer, Service, Write};
 use starling_protocol::causality::{Content, Value};
 use starling_protocol::operation::{Mutation, OperationError, Seen, WriteAnswer};
@@ -58,7 +57,7 @@ impl Client {
                 }
             }
         }
-        let begun_ms = self.world.machines[step.node].clock.wall_ms();
+        let begun_ms = self.world.machines[step.node].time_ms();
         let answer = self.send(step, first, move |node| {
             Box::pin(async move {
                 let knows_names = node.cluster().is_ok_and(|cluster| cluster.feature_level > 0);

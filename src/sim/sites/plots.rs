@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use self::expiry::{
     a_value_is_freed_after_a_write_elsewhere, a_write_is_retried_after_its_value_was_freed,
-    one_clock_passes_an_expiry, the_clocks_of_one_site_pass_an_expiry,
+    most_clocks_pass_an_expiry, the_clocks_of_one_site_pass_an_expiry,
 };
 use self::troubles::{
     a_damaged_key_is_healed, a_damaged_write_was_never_pulled, a_rollback_leaves_different_husks,
@@ -89,7 +89,7 @@ const PLOTS: &[SitePlot] = plots![
     a_damaged_write_was_never_pulled(2, Free),
     clocks_jump_past_an_expiry_and_back(2, Free),
     full_disks_refuse_a_read_repair(2, Free),
-    one_clock_passes_an_expiry(2, Free) finds FreedByOneClock,
+    most_clocks_pass_an_expiry(2, Free) finds FreedByOneClock,
     the_clocks_of_one_site_pass_an_expiry(2, Free) finds FreedByOneSite,
     a_write_is_retried_after_its_value_was_freed(2, Free) finds FreedWithoutReceipts,
     a_value_is_freed_after_a_write_elsewhere(2, Lww),

@@ -44,8 +44,8 @@ pub struct Facts {
     pub files: Vec<(NodeId, String)>,
     /// Nodes whose disks have no room.
     pub full: Vec<NodeId>,
-    /// The most bytes that the expired values of one bucket take on one of those nodes.
-    pub expired: Option<(Bucket, u64)>,
+    /// The bucket whose expired values take the most space on a disk that runs full.
+    pub expired: Option<ExpiredBytes>,
     /// Nodes whose disks fail or hang.
     pub failing: Vec<NodeId>,
     /// The running transition.
@@ -226,4 +226,16 @@ pub struct SickNode {
     pub resource: Resource,
     /// Its own delay and that of the others, if it has sent its status.
     pub delays: Option<(std::time::Duration, std::time::Duration)>,
+}
+
+/// The expired values of a bucket on one node.
+#[derive(Clone, Debug)]
+pub struct ExpiredBytes {
+    pub bucket: Bucket,
+    pub bytes: u64,
+    /// The other sites of the bucket.
+    pub sites: Vec<SiteName>,
+    pub has_documents: bool,
+    /// Whether a full disk shortens the bucket's grace period.
+    pub may_hurry: bool,
 }

@@ -130,7 +130,8 @@ pub fn wrong_clock(facts: &Facts) -> Option<Finding> {
             format!("The clocks of {} are wrong by up to {by}: correct them.", list(several, "and"))
         }
     };
-    let why = "Values with a ttl expire at the wrong time. In buckets that use lww, an older write can win.";
+    let why = "Most nodes outvote a clock that is wrong by more than five seconds. Otherwise values with a ttl expire at the \
+               wrong time, and in buckets that use lww, an older write can win.";
     let finding = Finding::new(Severity::Warn, "clock-wrong", facts.data(), act).because(why);
     let check = match facts.nodes.len() - facts.down.len().min(facts.nodes.len()) {
         0..=2 => {

@@ -19,8 +19,8 @@ mod troubles;
 mod words;
 
 pub use facts::{
-    Away, Change, CopiesLeft, DifferingLimit, ExpiringToken, Facts, GroupFacts, OfferedCopy,
-    PullFacts, SickNode, UnreadyIndex,
+    Away, Change, CopiesLeft, DifferingLimit, ExpiredBytes, ExpiringToken, Facts, GroupFacts,
+    OfferedCopy, PullFacts, SickNode, UnreadyIndex,
 };
 
 use crate::view::{AdviceView, Severity, VerdictView};

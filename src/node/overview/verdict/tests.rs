@@ -1,7 +1,8 @@
 //! One test for each entry of `SITUATIONS`, and tests for secondary findings.
 
 use super::{
-    Away, Change, CopiesLeft, ExpiringToken, Facts, GroupFacts, PullFacts, SickNode, verdict,
+    Away, Change, CopiesLeft, ExpiredBytes, ExpiringToken, Facts, GroupFacts, PullFacts, SickNode,
+    verdict,
 };
 use crate::view::{Severity, VerdictView};
 use starling_peer::messages::{Resource, StartStage};
@@ -180,13 +181,34 @@ fn a_disk_that_takes_no_writes_is_named() {
     let sentence = "Writes are refused. Free the disks of node-2 and node-3.";
     let view = check(&facts, Severity::Bad, code, sentence);
     assert!(view.why.contains("1024 partitions") && view.also.is_empty(), "{view:?}");
+}
 
-    facts.expired = Some((Bucket::new("cache").expect("valid"), 2_000_000_000));
-    let view = format!("{:?}", check(&facts, Severity::Bad, code, sentence));
-    assert!(
-        view.contains("2.0 GB in bucket cache") && view.contains("bucket clear cache"),
-        "{view}"
-    );
+#[test]
+fn the_advice_for_a_full_disk_says_what_expired_values_wait_for() {
+    let cache = ExpiredBytes {
+        bucket: Bucket::new("cache").expect("valid"),
+        bytes: 2_000_000_000,
+        sites: Vec::new(),
+        has_documents: false,
+        may_hurry: true,
+    };
+    let advice = |facts: Facts, expired: &ExpiredBytes| {
+        let facts = Facts { expired: Some(expired.clone()), ..facts };
+        format!("{:?}", verdict(&facts))
+    };
+    let full = Facts { full: ids([3]), ..well(3) };
+    let text = advice(full.clone(), &cache);
+    assert!(text.contains("2.0 GB in bucket cache, and are freed within minutes."), "{text}");
+    assert!(text.contains("bucket clear cache"), "{text}");
+
+    let sites = vec![SiteName::new("nyc").expect("valid")];
+    let shared = ExpiredBytes { sites, may_hurry: false, ..cache.clone() };
+    let text = advice(Facts { down: down([2]), ..full }, &shared);
+    for part in ["after gc_grace", "waits for node-2", "all nodes at nyc", "here and at nyc"] {
+        assert!(text.contains(part), "{text}");
+    }
+    let text = advice(Facts { failing: ids([3]), ..well(3) }, &cache);
+    assert!(!text.contains("cache"), "{text}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::losses::are_emptied_to_blame;
 use super::words::{are, count, list, size};
-use super::{Facts, Finding, TOO_FEW};
+use super::{ExpiredBytes, Facts, Finding, TOO_FEW};
 use crate::view::Severity;
 use starling_types::NodeId;
 
@@ -32,12 +32,32 @@ pub fn writes_refused(facts: &Facts) -> Option<Finding> {
 
 /// Adds the expired values to the advice for a full disk.
 pub fn name_expired(finding: Finding, facts: &Facts) -> Finding {
-    let Some((bucket, bytes)) = &facts.expired else { return finding };
-    let text = format!(
-        "They take {} in bucket {bucket}. They are freed within minutes while its replicas are up, also those at other \
-         sites. With one replica or with `changes`, that takes gc_grace, and for documents up to a day longer. With --yes, \
-         this command frees them now, but it also deletes the bucket's live keys, at all its sites.",
-        size(*bytes)
+    let Some(expired) = facts.expired.as_ref().filter(|_| !facts.full.is_empty()) else {
+        return finding;
+    };
+    let ExpiredBytes { bucket, sites, .. } = expired;
+    let when = if expired.has_documents {
+        "within two days"
+    } else if expired.may_hurry {
+        "within minutes"
+    } else {
+        "after gc_grace"
+    };
+    let mut text =
+        format!("They take {} in bucket {bucket}, and are freed {when}.", size(expired.bytes));
+    let down = facts.stopped();
+    if !down.is_empty() {
+        text += &format!(" That waits for {}, which {} down.", list(&down, "and"), are(down.len()));
+    }
+    let mut everywhere = String::new();
+    if !sites.is_empty() {
+        let sites = list(sites, "and");
+        text +=
+            &format!(" It needs all nodes at {sites} too: see `starling cluster status` there.");
+        everywhere = format!(", here and at {sites}");
+    }
+    text += &format!(
+        " With --yes, this command frees them now, but it also deletes the bucket's live keys{everywhere}."
     );
     finding.advise("Expired values", &text, Some(format!("starling bucket clear {bucket}")))
 }

@@ -119,6 +119,7 @@ async fn one_wrong_clock_frees_nothing_even_on_a_full_disk() {
         cache(&world, key, "20h").await;
     }
     world.stop(3).await;
+    world = world.without_clock_votes();
     world.clock(3).set_ahead(YEAR_MS);
     world.start(&[3]).await;
     world.member(3).store.leave_free(Some(0));

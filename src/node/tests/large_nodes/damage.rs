@@ -37,13 +37,20 @@ async fn a_sole_replica_notices_lost_keys_of_other_buckets_during_a_sweep() {
     assert_eq!(world.member(1).node.replica.quarantine.count(), others.len());
 }
 
+async fn set_clocks(world: &World, ahead_ms: i64) {
+    for i in 1..=3 {
+        world.clock(i).set_ahead(ahead_ms);
+    }
+    world.settle().await;
+}
+
 /// Drops the bucket, and writes two of its keys again. Node 1 has seen no stamp since its start, and its clock is behind
 /// those of the records. Returns a batch that brings the dropped records back, and keeps the first new one.
 async fn dropped_beside_a_slow_clock(world: &mut World) -> Batch {
     let mut damage = Batch::default();
-    world.clock(1).set_ahead(30_000);
+    set_clocks(world, 30_000).await;
     write_all(world, 1, &keys(100), "early").await;
-    world.clock(1).set_ahead(0);
+    set_clocks(world, 0).await;
     world.stop(1).await;
     world.start(&[1]).await;
     for (key, record) in world.member(1).store.entries(Space::Records) {

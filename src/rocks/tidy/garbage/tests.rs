@@ -87,7 +87,9 @@ fn fewer_replaced_values_are_freed_once_no_more_follow() {
     let mut records = Records::new();
     records.shrink_bucket(b'a', 64 << 10);
     assert_eq!(records.look(PLENTY, Duration::ZERO), 16);
+    assert_eq!(records.garbage.shrunk_bytes(), 4 * MIB);
     assert_eq!(records.look(PLENTY, QUIET_AFTER), 12);
+    assert_eq!(records.garbage.shrunk_bytes(), 0);
 }
 
 #[test]

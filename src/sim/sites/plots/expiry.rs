@@ -13,14 +13,16 @@ use crate::sites::stage::{PURGE_TIME, SiteStage};
 
 const THREE_HOURS_MS: i64 = 3 * 3_600_000;
 
-/// Site B is alone, so only its other replicas protect the value.
-pub(super) async fn one_clock_passes_an_expiry(stage: &SiteStage<'_>) -> Checked {
+/// Site B is alone, and its one right clock is outvoted. Only that replica's confirmation protects the value.
+pub(super) async fn most_clocks_pass_an_expiry(stage: &SiteStage<'_>) -> Checked {
     stage.sites.remove(A, Duration::ZERO).await?;
     stage.put_expiring(B, X, "2h").await?;
-    let clock = &stage.sites.worlds[B].machines[1].clock;
-    clock.jump(THREE_HOURS_MS);
-    sleep(2 * PURGE_TIME).await;
-    clock.jump(-THREE_HOURS_MS);
+    let right_clock = &stage.sites.worlds[B].machines[0].clock;
+    for by_ms in [THREE_HOURS_MS, -THREE_HOURS_MS] {
+        stage.move_clocks(B, by_ms);
+        right_clock.jump(-by_ms);
+        sleep(2 * PURGE_TIME).await;
+    }
     stage.ends_with(&[X]).await
 }
 

@@ -1,0 +1,117 @@
+//! Most nodes outvote a wrong clock, so that it neither removes nor misdates a value.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::Clock;
+use crate::operation::{BucketPatch, Service};
+use crate::runtime::instruments::PlantedBug;
+use crate::tests::exact::leader;
+use crate::tests::touches::touch;
+use crate::tests::world::{World, keys, needs_rule, values_of};
+use starling_protocol::operation::Condition;
+use starling_types::KeyPath;
+
+const TWO_HOURS_MS: i64 = 2 * 3_600_000;
+
+/// Writes values that live for an hour.
+async fn fill(world: &World) -> Vec<KeyPath> {
+    let keys = keys(12);
+    for key in &keys {
+        world.put(1, key, "v").ttl("1h").ok().await;
+    }
+    keys
+}
+
+async fn make_exact(world: &World) {
+    let patch = BucketPatch { exact: Some(Some(true)), ..BucketPatch::default() };
+    let bucket = keys(1).remove(0).bucket;
+    world.member(1).node.patch_bucket(bucket, patch).await.expect("it is empty");
+    world.settle().await;
+}
+
+async fn shows_all(world: &World, through: usize, keys: &[KeyPath]) -> bool {
+    let mut shown = 0;
+    for key in keys {
+        shown += usize::from(values_of(&world.get(through, key).await) == ["v"]);
+    }
+    shown == keys.len()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_clock_jumps_ahead_removes_nothing() {
+    needs_rule(PlantedBug::ClockNotOutvoted, async |world| {
+        make_exact(&world).await;
+        let keys = fill(&world).await;
+        let leader = leader(&world, 1).await.expect("it has a leader");
+        world.clock(leader).set_ahead(TWO_HOURS_MS);
+        let taken = world.put(leader, &keys[0], "new").only_if(Condition::NothingLive).send().await;
+        let is_shown = shows_all(&world, leader, &keys).await;
+        sleep(Duration::from_secs(5)).await;
+        world.clock(leader).set_ahead(0);
+        taken.is_err() && is_shown && shows_all(&world, 1, &keys).await
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_without_a_majority_of_clocks_goes_by_the_earlier_one() {
+    needs_rule(PlantedBug::ClockNotOutvoted, async |mut world| {
+        make_exact(&world).await;
+        let keys = fill(&world).await;
+        for i in 1..=3 {
+            world.stop(i).await;
+        }
+        world.start(&[1, 2]).await;
+        assert!(shows_all(&world, 1, &keys).await);
+        let leader = leader(&world, 1).await.expect("it has a leader");
+        world.clock(leader).set_ahead(TWO_HOURS_MS);
+        sleep(Duration::from_secs(5)).await;
+        shows_all(&world, 1, &keys).await
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_starts_with_a_clock_that_is_behind_misdates_no_touch() {
+    needs_rule(PlantedBug::ClockNotOutvoted, async |mut world| {
+        let keys = fill(&world).await;
+        world.stop(3).await;
+        world.clock(3).set_ahead(-TWO_HOURS_MS);
+        world.start(&[3]).await;
+        for key in &keys {
+            world.member(3).node.write(touch(key)).await.expect("the key has a value");
+        }
+        shows_all(&world, 1, &keys).await
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_is_ahead_takes_no_live_key() {
+    needs_rule(PlantedBug::ClockNotOutvoted, async |world| {
+        let keys = fill(&world).await;
+        world.clock(3).set_ahead(TWO_HOURS_MS);
+        for key in &keys {
+            drop(world.put(3, key, "new").only_if(Condition::NothingLive).send().await);
+        }
+        shows_all(&world, 3, &keys).await
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_time_follows_most_clocks_when_they_are_set_one_by_one() {
+    let world = World::new(9).started().await;
+    world.settle().await;
+    for set in 1..=9 {
+        world.clock(set).set_ahead(TWO_HOURS_MS);
+        sleep(Duration::from_secs(35)).await;
+        let right_ms = world.clock(if set < 5 { 9 } else { 1 }).wall_ms();
+        for i in 1..=9 {
+            let error_ms = world.member(i).node.wall_ms().abs_diff(right_ms);
+            assert!(error_ms < 100, "{set} are set, and node {i} is wrong by {error_ms} ms");
+        }
+    }
+}
