@@ -591,7 +591,7 @@ tests:
             exp_annotations:
               summary: The clock of node-3:7070 is wrong by 10m 0s
               description: >-
-                Correct it (`timedatectl`). Until then, values expire at the wrong time, and an older write can win in
+                Correct it (`timedatectl`). Unless most nodes outvote it, values expire at the wrong time, and an older write can win in
                 buckets that use `lww`.
               runbook_url: docs/alerts.md#starlingclockwrong
 

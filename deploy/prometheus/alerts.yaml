@@ -282,7 +282,7 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} is wrong by {{ $value | humanizeDuration }}"
           description: >-
-            Correct it (`timedatectl`). Until then, values expire at the wrong time, and an older write can win in
+            Correct it (`timedatectl`). Unless most nodes outvote it, values expire at the wrong time, and an older write can win in
             buckets that use `lww`.
           runbook_url: docs/alerts.md#starlingclockwrong
 

@@ -35,7 +35,7 @@ const PLOTS: [(usize, Plot); 16] = [
     (3, |stage, is_clock_back| Box::pin(restores::all_disks_go_back(stage, is_clock_back))),
     (3, |stage, is_first| Box::pin(requests::an_attempt_comes_late(stage, is_first))),
     (5, |stage, _| Box::pin(requests::a_split_as_the_bucket_becomes_exact(stage))),
-    (3, |stage, _| Box::pin(requests::the_leaders_clock_jumps(stage))),
+    (3, |stage, _| Box::pin(requests::the_clocks_jump(stage))),
     (3, |stage, _| Box::pin(requests::a_batch_only_reads(stage))),
     (4, |stage, is_member| Box::pin(requests::one_link_is_dead(stage, is_member))),
     (3, |stage, _| Box::pin(requests::all_disks_are_slow(stage))),

@@ -104,16 +104,18 @@ pub async fn a_split_as_the_bucket_becomes_exact(stage: &Stage) -> Played {
     Ok(())
 }
 
-/// The leader's clock is two days ahead for a few seconds.
-pub async fn the_leaders_clock_jumps(stage: &Stage) -> Played {
+/// All clocks are two days ahead for a few seconds. The other nodes would outvote the leader's alone.
+pub async fn the_clocks_jump(stage: &Stage) -> Played {
     const TWO_DAYS_MS: i64 = 2 * 86_400_000;
     stage.begin(None).await?;
     let write = || vec![AtomicOperation::Write(Box::new(stage.write_of("k", "x")))];
     stage.atomic(write()).await?;
-    let clock = &stage.world.machines[stage.leader().await?].clock;
-    clock.jump(TWO_DAYS_MS);
-    wait_s(5).await;
-    clock.jump(-TWO_DAYS_MS);
+    for by_ms in [TWO_DAYS_MS, -TWO_DAYS_MS] {
+        for machine in &stage.world.machines {
+            machine.clock.jump(by_ms);
+        }
+        wait_s(5).await;
+    }
     ensure(stage.atomic(write()).await?.is_replay, "a retried write was applied twice")
 }
 
