@@ -332,6 +332,10 @@ pub struct FailedOperation<'a> {
     /// The entity tag of the current value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etag: Option<Cow<'a, str>>,
+    /// With `not-found`: whether the key has had a value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "bool")]
+    pub deleted: Option<bool>,
 }
 
 /// The result of a successful write, or of a GET whose value is unmodified.

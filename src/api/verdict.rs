@@ -24,6 +24,9 @@ pub struct VerdictView {
     pub advice: Vec<AdviceView>,
     /// Other findings, the worst first.
     pub also: Vec<String>,
+    /// Whether lost disks have cost a quorum, so that an operator has to accept the loss of their data.
+    #[serde(default)]
+    pub lost_disks: Option<bool>,
 }
 
 /// A suggested action.

@@ -7,14 +7,15 @@ use indicatif::HumanBytes;
 use serde_json::Value;
 use starling_client::Request;
 
-use super::client::{NodeArgs, json, send};
 use super::exit::Outcome;
-use super::features::{LIMITS, SITES};
-use super::limits::{self, LimitArg};
 use super::site::{self, list::SiteNames};
 use super::table::{Align, Table};
 use super::{bucket_contents, bucket_drop, exact_groups, index, level, output};
+use crate::client::NodeArgs;
 use crate::output::tell;
+use starling_admin::client::{json, send};
+use starling_admin::features::{LIMITS, SITES};
+use starling_admin::limits::{self, LimitArg};
 use starling_api::buckets::{BucketPatch, BucketView, BucketsView, Resolve};
 use starling_types::{Bucket, Level, Separator, SeparatorError, Ttl, TtlError};
 

@@ -8,13 +8,14 @@ use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::client::{Client, LONGEST, NodeArgs, json as json_of};
-use super::exit::{Unanswered, WrongUsage, in_one_line};
-use super::import::counted;
-use super::pages::{MAX_KEYS, Pages, run_batch, send_again};
 use super::table::{Align, Table};
 use super::{level, output, site};
+use crate::client::NodeArgs;
 use crate::output::tell;
+use starling_admin::client::{Client, LONGEST, json as json_of};
+use starling_admin::errors::{Unanswered, WrongUsage, in_one_line};
+use starling_admin::pages::{MAX_KEYS, Pages, run_batch};
+use starling_admin::words::counted;
 use starling_api::batch::OperationResult;
 use starling_api::buckets::{BucketContents, BucketsView};
 use starling_api::keys::KeyView;
@@ -52,7 +53,9 @@ pub(super) async fn list_all(client: &Client, as_json: bool) -> anyhow::Result<(
 /// The JSON of all buckets that hold keys or have properties.
 pub(super) async fn census(client: &Client) -> anyhow::Result<Value> {
     json_of(
-        &send_again(|| Ok(client.request("GET", "/v1/buckets?all=true").timeout(LONGEST))).await?,
+        &client
+            .send_again(|| client.request("GET", "/v1/buckets?all=true").timeout(LONGEST))
+            .await?,
     )
 }
 

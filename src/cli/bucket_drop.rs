@@ -8,12 +8,14 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use super::bucket_contents::describe_keys;
-use super::client::{Client, NodeArgs, json as json_of, problem, read, send};
-use super::exit::WrongUsage;
 use super::output::{self, tell};
-use super::pages::Pages;
 use super::site;
+use crate::client::NodeArgs;
+use starling_admin::client::{Client, json as json_of, problem, read, send};
+use starling_admin::errors::WrongUsage;
+use starling_admin::pages::Pages;
 use starling_api::buckets::{BucketView, BucketsView, DroppingView};
+use starling_api::cluster::ClusterView;
 use starling_types::{Bucket, NodeId};
 
 const ASK_EVERY: Duration = Duration::from_millis(250);
@@ -113,14 +115,7 @@ async fn wait(client: &Client, bucket: &Bucket, dropping: DroppingView) -> anyho
 
 /// How many drops have ended, according to the responding node.
 async fn finished_drops(client: &Client) -> anyhow::Result<u64> {
-    let cluster: Value = client.get_patiently("/v1/cluster").await?;
-    Ok(cluster["finished_drops"].as_u64().unwrap_or_default())
-}
-
-/// The sequence number of the bucket's running or latest drop; 0 if there is none.
-pub(super) async fn last_drop(client: &Client, bucket: &Bucket) -> anyhow::Result<u64> {
-    let view: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
-    Ok(view["dropping"]["number"].as_u64().or(view["last_drop"].as_u64()).unwrap_or_default())
+    Ok(client.get_patiently::<ClusterView>("/v1/cluster").await?.finished_drops)
 }
 
 /// Begins the drop. A request whose outcome is unknown is not sent again: it might drop keys that were written since.

@@ -7,10 +7,12 @@ use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use time::OffsetDateTime;
 
-use super::client::{NodeArgs, problem, send};
-use super::exit::{Outcome, WrongUsage};
+use super::exit::Outcome;
 use super::output;
+use crate::client::NodeArgs;
 use crate::output::tell;
+use starling_admin::client::{problem, send};
+use starling_admin::errors::WrongUsage;
 use starling_tls::issue::{self, Authority, Issued, PrivateKey, Wanted};
 use starling_tls::{Kind, PUBLIC, SECRET, certificate_in, write_file};
 use starling_types::{NodeId, Serial};

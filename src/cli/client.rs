@@ -1,43 +1,16 @@
-//! The HTTP client of commands: a wrapper around the library in `clients/rust`.
+//! The flags that say which nodes a command asks, and how.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::path::PathBuf;
 
-use anyhow::{Context as _, anyhow};
 use clap::Args;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
-use starling_client::{Answer, Error, Request, Silence};
-use tokio::time::{Instant, sleep};
+use starling_client::Answer;
 
-use super::access::AccessArgs;
-use super::exit::{CODES, Unanswered, WrongUsage, in_one_line};
-use super::limits;
+use crate::exit::CODES;
 use crate::output::tell;
-use starling_api::cluster::{ClusterView, NodeView};
-use starling_api::problem::Problem;
-use starling_types::{Bucket, Key};
-
-/// The total timeout of a request: three attempts of 65 s. A node gives up after 60 s at most, so the user sees the
-/// node's error instead of a less useful local timeout.
-pub(super) const LONGEST: Duration = Duration::from_secs(3 * 65);
-/// The total timeout of quick requests, if there are other nodes to try.
-const SHORT: Duration = Duration::from_secs(3 * 15);
-
-/// How long a waiting command tolerates an unresponsive node, and how often it retries.
-const PATIENCE: Duration = Duration::from_secs(60);
-const ASK_AGAIN: Duration = Duration::from_secs(1);
-
-/// The query parameter for key requests, set to the nodes' default timeout. Without this parameter, the client library
-/// would send a longer one, derived from the request's total timeout.
-pub(super) const USUAL_DEADLINE: &str = "timeout=5s";
-
-/// The start of the response that a TLS port sends to a plain HTTP request.
-const SPEAKS_TLS: &[u8] = b"This port speaks TLS";
+use crate::terminal;
+use starling_admin::access::Access;
+use starling_admin::client::{Client, Endpoints, has_tls};
+use starling_tls::PairFiles;
 
 /// Which nodes are asked.
 #[derive(Args, Debug)]
@@ -55,316 +28,59 @@ pub(super) struct NodeArgs {
     access: AccessArgs,
 }
 
+/// Flags for TLS and authentication.
+#[derive(Args, Clone, Debug, Default)]
+pub(super) struct AccessArgs {
+    /// The certificates to trust for https, such as the authority.pem of `starling cert` [default: those that
+    /// this machine trusts]
+    #[arg(long, value_name = "FILE", env = "STARLING_CA", hide_env_values = true)]
+    ca: Option<PathBuf>,
+    /// A file with the token to send; or put the token itself into STARLING_TOKEN
+    #[arg(long, value_name = "FILE", env = "STARLING_TOKEN_FILE", hide_env_values = true)]
+    token_file: Option<PathBuf>,
+    /// The client certificate to present, as made by `starling cert client`
+    #[arg(long, value_name = "FILE", requires = "client_key")]
+    #[arg(env = "STARLING_CLIENT_CERTIFICATE", hide_env_values = true)]
+    client_certificate: Option<PathBuf>,
+    /// The private key of the client certificate
+    #[arg(long, value_name = "FILE", requires = "client_certificate")]
+    #[arg(env = "STARLING_CLIENT_KEY", hide_env_values = true)]
+    client_key: Option<PathBuf>,
+}
+
+pub(super) fn connect(nodes: &str, access: &Access) -> anyhow::Result<Client> {
+    Client::new(nodes, access, terminal::progress())
+}
+
 impl NodeArgs {
-    /// A client of these nodes.
-    pub(super) fn client(&self) -> anyhow::Result<Client> {
-        Client::with(&self.node, &self.access)
-    }
-
-    /// A client for a single node of the same cluster, at its advertised address (`HOST:PORT`).
-    pub(super) fn client_of(&self, http: &str) -> anyhow::Result<Client> {
-        let scheme = if self.node.contains("https://") { "https://" } else { "" };
-        Client::with(&format!("{scheme}{http}"), &self.access)
-    }
-
-    /// A client for exactly one node of `cluster`.
-    pub(super) fn client_for(
-        &self,
-        cluster: &ClusterView,
-        node: &NodeView,
-    ) -> anyhow::Result<Client> {
-        // The address that was typed may be the only one that works from here, as with a forwarded port.
-        if cluster.nodes.len() == 1 && !self.are_several() {
-            return self.client();
+    pub(super) fn endpoints(&self) -> Endpoints {
+        Endpoints {
+            node: self.node.clone(),
+            access: self.access.files(),
+            progress: terminal::progress(),
         }
-        let unknown =
-            || format!("the address of {} is not known yet; try again in a moment", node.id);
-        self.client_of(node.http.as_ref().with_context(unknown)?)
     }
 
-    /// A client for just one of [`Self::urls`].
-    pub(super) fn client_at(&self, url: &str) -> anyhow::Result<Client> {
-        Client::with(url, &self.access)
-    }
-
-    /// The URLs of the nodes, each once.
-    pub(super) fn urls(&self) -> Vec<String> {
-        let mut seen = std::collections::HashSet::new();
-        let mut urls = urls_of(&self.node, &self.access);
-        urls.retain(|url| seen.insert(url.clone()));
-        urls
+    pub(super) fn client(&self) -> anyhow::Result<Client> {
+        self.endpoints().client()
     }
 
     /// Builds the client for `starling verify`. It sends each request once to one node, without retries or failover.
     pub(super) fn each_alone(&self) -> anyhow::Result<starling_verify::Nodes> {
-        let urls = self.urls();
-        let tls = if has_tls(&urls) { self.access.tls()? } else { starling_tls::trust::nobody() };
-        starling_verify::Nodes::new(urls, self.access.token()?, tls)
-    }
-
-    pub(super) fn are_several(&self) -> bool {
-        self.node.contains(',')
+        let access = self.access.files();
+        let urls = self.endpoints().urls();
+        let tls = if has_tls(&urls) { access.tls()? } else { starling_tls::trust::nobody() };
+        starling_verify::Nodes::new(urls, access.token()?, tls)
     }
 }
 
-fn urls_of(nodes: &str, access: &AccessArgs) -> Vec<String> {
-    let named = nodes.split(',').map(str::trim).filter(|node| !node.is_empty());
-    named.map(|node| access.url(node)).collect()
-}
-
-fn has_tls(urls: &[String]) -> bool {
-    urls.iter().any(|url| url.to_ascii_lowercase().starts_with("https://"))
-}
-
-/// A bucket and a key. A key from the command line can have any bytes except NUL.
-pub(super) struct KeyName {
-    bucket: Bucket,
-    key: Key,
-}
-
-impl KeyName {
-    pub(super) fn parse(bucket: &str, key: &OsStr) -> Result<Self, WrongUsage> {
-        let bucket = Bucket::new(bucket).map_err(|error| WrongUsage(error.to_string()))?;
-        let key = Key::new(key.as_bytes().to_vec()).map_err(|e| WrongUsage(e.to_string()))?;
-        Ok(Self { bucket, key })
-    }
-
-    pub(super) fn new(bucket: Bucket, key: Key) -> Self {
-        Self { bucket, key }
-    }
-
-    /// Quotes the key for a message.
-    pub(super) fn quoted(&self) -> String {
-        quoted_key(&self.key)
-    }
-
-    /// The percent-encoded path of `call` for this key.
-    pub(super) fn path(&self, call: &str) -> String {
-        let key = starling_client::Key::from(self.key.as_bytes());
-        key.path(call, self.bucket.as_str()).expect("both are valid")
-    }
-}
-
-/// Quotes the key for a message.
-pub(super) fn quoted_key(key: &Key) -> String {
-    format!("\"{}\"", super::list::shown(key.as_bytes()))
-}
-
-/// A client for the given nodes. It fails over to the next node if one does not respond.
-#[derive(Clone, Debug)]
-pub(super) struct Client {
-    /// For each node, a client that asks it first.
-    orders: Arc<[starling_client::Client]>,
-    first: Arc<AtomicUsize>,
-    are_several: bool,
-}
-
-impl Client {
-    /// A client without credentials.
-    pub(super) fn new(nodes: &str) -> anyhow::Result<Self> {
-        Self::with(nodes, &AccessArgs::default())
-    }
-
-    pub(super) fn with(nodes: &str, access: &AccessArgs) -> anyhow::Result<Self> {
-        let urls = urls_of(nodes, access);
-        let token = access.token()?;
-        // Loading the system's root certificates takes longer than most requests.
-        let tls = has_tls(&urls).then(|| access.tls()).transpose()?;
-        let beginning_at = |first: usize| {
-            let order = [&urls[first..], &urls[..first]].concat().join(",");
-            let client = starling_client::Client::builder(order).in_order();
-            let client = token.iter().fold(client, |client, token| client.token(token));
-            tls.iter().fold(client, |client, tls| client.tls(tls.clone())).build()
-        };
-        // Only an invalid URL can make this fail.
-        let orders =
-            (0..urls.len().max(1)).map(beginning_at).collect::<Result<_, _>>().map_err(|_| {
-                WrongUsage(format!("--node {nodes}: must be http://HOST:PORT or https://HOST:PORT"))
-            })?;
-        Ok(Self { orders, first: Arc::default(), are_several: urls.len() > 1 })
-    }
-
-    /// The index of the node that is asked first.
-    pub(super) fn first(&self) -> usize {
-        self.first.load(Ordering::Relaxed)
-    }
-
-    /// Asks the node after `first` from now on. An isolated node responds to a batch with 200, but fails its operations.
-    pub(super) fn turn_from(&self, first: usize) {
-        self.first.store((first + 1) % self.orders.len(), Ordering::Relaxed);
-    }
-
-    /// Builds a request for an already encoded path. Each node is tried once, until one responds. A POST whose response
-    /// is lost is not retried, unless it is marked `repeatable`.
-    pub(super) fn request(&self, method: &str, path: &str) -> Request {
-        let is_short = method == "GET" || path.starts_with("/v1/kv");
-        let time = if is_short && self.are_several { SHORT } else { LONGEST };
-        self.orders[self.first()].request(method, path).once().timeout(time)
-    }
-
-    /// The library's handle for a bucket. Its calls retry on all nodes until they time out.
-    pub(super) fn bucket(
-        &self,
-        bucket: &Bucket,
-    ) -> starling_client::Bucket<starling_client::Bytes> {
-        self.orders[self.first()].bytes(bucket.as_str())
-    }
-
-    /// How long a node may be silent before its last response counts as stale. With several nodes, this leaves time to
-    /// fail over.
-    pub(super) fn silence(&self) -> Duration {
-        if self.are_several { SHORT } else { Duration::from_secs(10) }
-    }
-
-    /// Fetches JSON. An error response is returned as an error.
-    pub(super) async fn get_json(&self, path: &str) -> anyhow::Result<Value> {
-        json(&send(self.request("GET", path)).await?)
-    }
-
-    /// Fetches and deserializes JSON. An error response is returned as an error.
-    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
-        read(&self.get_json(path).await?)
-    }
-
-    /// Like `get`, but retries for a minute if the node is unresponsive or unavailable: it may be restarting.
-    pub(super) async fn get_patiently<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
-        read(&json(&self.send_patiently(|| self.request("GET", path)).await?)?)
-    }
-
-    /// Sends a repeatable request, with the retries of [`Self::get_patiently`].
-    pub(super) async fn send_patiently(
-        &self,
-        request: impl Fn() -> Request,
-    ) -> anyhow::Result<Answer> {
-        let (begun, mut has_warned) = (Instant::now(), false);
-        loop {
-            let answer = send(request()).await;
-            let is_away = match &answer {
-                Ok(answer) => answer.status.is_server_error(),
-                Err(error) => error.is::<Unanswered>(),
-            };
-            if !is_away || begun.elapsed() > PATIENCE {
-                return answer;
-            }
-            if begun.elapsed() > PATIENCE / 10 && !std::mem::replace(&mut has_warned, true) {
-                let why = answer.and_then(|answer| json(&answer)).err();
-                why.inspect(|why| {
-                    tell!("starling: trying again for up to a minute: {}", in_one_line(why))
-                });
-            }
-            sleep(ASK_AGAIN).await;
-        }
-    }
-
-    /// Posts JSON, and returns the response's JSON. An error response is returned as an error.
-    pub(super) async fn post_json(
-        &self,
-        path: &str,
-        body: &impl Serialize,
-    ) -> anyhow::Result<Value> {
-        json(&send(self.request("POST", path).json(body)).await?)
-    }
-}
-
-/// The default advice after a request that got no response.
-pub(super) const MAYBE_DONE: &str = "the request may have been applied";
-
-/// Sends a request. Returns a response of any status, and fails only if there is none.
-pub(super) async fn send(request: Request) -> anyhow::Result<Answer> {
-    Ok(send_write(request, MAYBE_DONE).await?.0)
-}
-
-/// Like [`send`], but also returns a flag: true if the write may have been applied even though the response is an
-/// error.
-///
-/// If no node responds and the write may have been applied, the error message ends with the text `in_doubt`.
-pub(super) async fn send_write(request: Request, in_doubt: &str) -> anyhow::Result<(Answer, bool)> {
-    match request.await {
-        Ok(answer) => Ok((answer, false)),
-        Err(Error::Invalid(why)) => Err(anyhow!("the request can't be sent: {why}")),
-        Err(error) => match error.answer() {
-            Some(answer) => Ok((answer.clone(), error.maybe_applied())),
-            None => Err(Unanswered(describe(&error, in_doubt)).into()),
-        },
-    }
-}
-
-/// Adds advice to the error of a write that may have been applied. The node's text may say that nothing was written,
-/// which is true only of the last try.
-pub(super) fn doubted(last_try: anyhow::Error, advice: &str) -> anyhow::Error {
-    anyhow!("the last try failed: {last_try}; {advice}")
-}
-
-/// Why no node has answered, and what to do.
-fn describe(error: &Error, in_doubt: &str) -> String {
-    let is_strange = |silence: &Silence| {
-        silence.reason.as_deref().is_some_and(|reason| reason.contains("certificate"))
-    };
-    let silent: Vec<(&str, &Silence)> = error.silent().collect();
-    if silent.is_empty() {
-        return error.to_string();
-    }
-    let reasons = silent.iter().map(|(node, silence)| {
-        let what = match silence.was_reached {
-            _ if is_strange(silence) => "can't trust",
-            true => "no answer from",
-            false => "can't reach",
-        };
-        format!("{what} {node}: {}", silence.reason.as_deref().unwrap_or("the time is up"))
-    });
-    let reasons = reasons.collect::<Vec<_>>().join("; ");
-    let advice = if error.maybe_applied() {
-        in_doubt
-    } else if reasons.contains("not valid for name") {
-        "use an address that the certificate names, or renew it with: starling cert node NAME --address HOST --force"
-    } else if reasons.contains("received corrupt message") {
-        "does the node speak no TLS? Then name it as http://HOST:PORT"
-    } else if reasons.contains("not valid yet") {
-        "check this machine's clock, and that of the machine that made the certificate"
-    } else if reasons.contains("certificate expired") {
-        "renew the node's certificate: starling cert node NAME --address HOST --force"
-    } else if silent.iter().any(|(_, silence)| is_strange(silence)) {
-        "name the authority that has signed its certificate with --ca"
-    } else if silent.iter().any(|(_, silence)| silence.was_reached) {
-        "is the node healthy? Name another one with --node"
-    } else {
-        "is the node running? Name another one with --node"
-    };
-    format!("{reasons}; {advice}")
-}
-
-/// Parses the JSON of a response. An error response is returned as an error.
-pub(super) fn json(answer: &Answer) -> anyhow::Result<Value> {
-    if !answer.status.is_success() {
-        return Err(problem(answer));
-    }
-    serde_json::from_slice(&answer.body).context("the node's response is not JSON")
-}
-
-/// Deserializes the JSON of a response.
-pub(super) fn read<T: DeserializeOwned>(answer: &Value) -> anyhow::Result<T> {
-    T::deserialize(answer).context("the response can't be read")
-}
-
-/// Converts an error response to a one-line error.
-pub(super) fn problem(answer: &Answer) -> anyhow::Error {
-    match serde_json::from_slice::<Problem<'_>>(&answer.body) {
-        Ok(Problem { code, detail, request_id, .. }) if request_id.is_empty() => {
-            anyhow!("{detail} ({code}){}", limits::advice(&code))
-        }
-        Ok(Problem { code, detail, request_id, .. }) => {
-            anyhow!("{detail} ({code}, request {request_id}){}", limits::advice(&code))
-        }
-        Err(_) if answer.body.starts_with(SPEAKS_TLS) => {
-            anyhow!(
-                "this node speaks TLS: name it as https://HOST:PORT, and its authority with --ca"
-            )
-        }
-        Err(_) => {
-            anyhow!(
-                "the node responded with {}, but this is not a Starling response",
-                answer.status
-            )
+impl AccessArgs {
+    pub(super) fn files(&self) -> Access {
+        let pair = self.client_certificate.clone().zip(self.client_key.clone());
+        Access {
+            ca: self.ca.clone(),
+            token_file: self.token_file.clone(),
+            client_pair: pair.map(|(certificate, key)| PairFiles { certificate, key }),
         }
     }
 }
@@ -382,6 +98,3 @@ pub(super) fn show_context(answer: &Answer) {
         tell!("context: {context}");
     }
 }
-
-#[cfg(test)]
-mod tests;

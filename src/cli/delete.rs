@@ -4,9 +4,9 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use super::client::KeyName;
 use super::exit::Outcome;
 use super::put::{IN_DOUBT, WriteArgs};
+use starling_admin::client::KeyName;
 
 /// Deletes a value. Deleting a missing key succeeds.
 #[derive(Args, Debug)]

@@ -9,9 +9,9 @@ use rand::{RngExt, SeedableRng};
 use serde_json::value::RawValue;
 use starling_client::Request;
 
-use super::client::KeyName;
 use super::exit::Outcome;
 use super::put::{WriteArgs, value};
+use starling_admin::client::KeyName;
 use starling_types::Lifespan;
 
 /// Changes fields of a JSON value on the server, and prints the incremented numbers.

@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use super::client::Client;
 use super::table::{Align, Table};
+use starling_admin::client::Client;
 use starling_api::buckets::{BucketView, BucketsView, GroupMemberView, GroupView, MemberRole};
 use starling_types::Bucket;
 

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use crate::output::tell;
+use starling_admin::errors::{WrongUsage, in_one_line};
 use starling_config::SettingsErrors;
 
 /// The section on exit codes in `--help`.
@@ -24,25 +25,6 @@ pub enum Outcome {
     Interrupted,
     /// The command has reported its result, and ends with this exit code.
     Code(u8),
-}
-
-/// The command line parses, but its arguments are invalid.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct WrongUsage(pub(super) String);
-
-/// No node could be reached, or the response never came.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct Unanswered(pub(super) String);
-
-/// A unique index has refused a write of this key. Another try would be refused too.
-#[derive(Debug, thiserror::Error)]
-#[error("key {0} is refused")]
-pub(super) struct NotUnique(pub(super) String);
-
-impl NotUnique {
-    pub(super) const CODE: &str = "not-unique";
 }
 
 /// Prints any error to stderr, and returns the exit code.
@@ -72,19 +54,6 @@ fn without_breaks(message: &str) -> String {
     let lines =
         paragraphs.map(|paragraph| paragraph.split_whitespace().collect::<Vec<_>>().join(" "));
     lines.collect::<Vec<_>>().join("; ")
-}
-
-/// An error and its causes, each once: many errors repeat their cause in their own words.
-pub(super) fn in_one_line(error: &anyhow::Error) -> String {
-    let mut line = String::new();
-    for cause in error.chain().map(ToString::to_string) {
-        if line.is_empty() {
-            line = cause;
-        } else if !line.contains(&cause) {
-            line = format!("{line}: {cause}");
-        }
-    }
-    line
 }
 
 pub(super) fn of_failure(error: &anyhow::Error) -> u8 {

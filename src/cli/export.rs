@@ -11,14 +11,15 @@ use clap::Args;
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
 use tokio::time::Instant;
 
-use super::client::NodeArgs;
-use super::csv_export::CsvRows;
-use super::dump::Entry;
-use super::exit::{Outcome, WrongUsage};
+use super::exit::Outcome;
 use super::level;
-use super::pages::{MAX_KEYS, Pages};
 use super::readable::{self, ExportFormat};
+use crate::client::NodeArgs;
 use crate::output::tell;
+use starling_admin::dump::Entry;
+use starling_admin::errors::WrongUsage;
+use starling_admin::pages::{MAX_KEYS, Pages};
+use starling_import::csv_export::CsvRows;
 use starling_types::{Bucket, Level};
 
 /// After this many bytes or this much time, the file is synced and gets a *mark*: a line with the cursor to resume

@@ -6,11 +6,11 @@ use clap::Args;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::client::NodeArgs;
 use super::exit::{CODES, Outcome};
-use super::features::INDEXES;
 use super::list::KeyLinesArgs;
-use super::pages::Pages;
+use crate::client::NodeArgs;
+use starling_admin::features::INDEXES;
+use starling_admin::pages::Pages;
 use starling_types::{Bucket, IndexName};
 
 const VALUES: &str = "\

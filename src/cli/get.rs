@@ -13,10 +13,11 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 use starling_client::Answer;
 
-use super::client::{KeyName, NodeArgs, USUAL_DEADLINE, problem, send, show_context, show_etag};
 use super::exit::Outcome;
 use super::{level, output};
+use crate::client::{NodeArgs, show_context, show_etag};
 use crate::output::tell;
+use starling_admin::client::{KeyName, USUAL_DEADLINE, problem, send};
 use starling_api::siblings::{Sibling, Siblings};
 use starling_types::Level;
 

@@ -12,7 +12,6 @@
 
 #![warn(clippy::print_stderr)]
 
-mod access;
 mod backup;
 mod bench;
 mod bucket;
@@ -23,40 +22,32 @@ mod chart;
 mod check_config;
 mod client;
 mod cluster;
-mod csv_export;
 mod delete;
 mod dev;
-mod dump;
 mod edit;
 mod exact_groups;
 mod exit;
 mod export;
-mod features;
 mod find;
-mod formulas;
 mod get;
 mod import;
 mod index;
 mod level;
-mod limits;
 mod list;
 mod log;
 mod manuals;
-mod node_clock;
 mod node_signals;
 mod output;
-mod pages;
-mod polling;
 mod put;
 mod readable;
 mod server;
 pub mod signals;
 mod site;
 mod table;
+mod terminal;
 mod token;
 mod top;
 mod touch;
-mod transition;
 mod verify;
 mod watch;
 

@@ -11,11 +11,12 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::client::NodeArgs;
 use super::exit::Outcome;
 use super::output::tell;
-use super::pages::Pages;
 use super::{level, output};
+use crate::client::NodeArgs;
+use starling_admin::pages::Pages;
+use starling_admin::words::shown;
 use starling_api::keys::KeyView;
 use starling_types::{Bucket, Level};
 
@@ -155,14 +156,6 @@ pub(super) fn name_of(key: &KeyView) -> anyhow::Result<Vec<u8>> {
             URL_SAFE_NO_PAD.decode(encoded).context("a key in the response is not base64url")
         }
         (None, None) => anyhow::bail!("the response has a key without a name"),
-    }
-}
-
-/// Escapes a key for display in a terminal.
-pub(super) fn shown(name: &[u8]) -> String {
-    match std::str::from_utf8(name) {
-        Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),
-        _ => name.escape_ascii().to_string(),
     }
 }
 

@@ -2,9 +2,10 @@
 
 use clap::Args;
 
-use super::client::{NodeArgs, json, send};
 use super::exit::Outcome;
 use super::output;
+use crate::client::NodeArgs;
+use starling_admin::client::{json, send};
 use starling_api::log::{LogChange, LogView};
 
 /// Shows or changes what one running node logs. A change lasts until the node's next restart or SIGHUP.

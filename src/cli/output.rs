@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::client::read;
+use starling_admin::client::read;
 
 /// Writes a line to stderr. Unlike `eprintln!`, it does not panic if stderr is closed.
 macro_rules! tell {
@@ -104,14 +104,4 @@ pub(super) fn has_colours() -> bool {
 pub(super) fn redrawn(text: &str) -> String {
     let (to_top, clear_line, clear_below) = ("\x1b[H", "\x1b[K\n", "\x1b[J");
     format!("{to_top}{}{clear_below}", text.replace('\n', clear_line))
-}
-
-/// A length of time in its largest fitting unit, rounded down.
-pub(super) fn span(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        7_200..172_800 => format!("{} h", seconds / 3_600),
-        _ => format!("{} days", seconds / 86_400),
-    }
 }

@@ -10,12 +10,13 @@ use http::StatusCode;
 use serde_json::json;
 use starling_client::{Answer, Request};
 
-use super::client::{
-    KeyName, NodeArgs, USUAL_DEADLINE, doubted, problem, send_write, show_context, show_etag,
-};
-use super::exit::{NotUnique, Outcome};
+use super::exit::Outcome;
 use super::{level, output};
+use crate::client::{NodeArgs, show_context, show_etag};
 use crate::output::tell;
+use starling_admin::client::{KeyName, USUAL_DEADLINE, problem, send_write};
+use starling_admin::errors::NotUnique;
+use starling_admin::errors::doubted;
 use starling_api::edits::Edited;
 use starling_types::{Level, Lifespan};
 

@@ -8,10 +8,10 @@ use clap::ValueEnum;
 use indicatif::{HumanCount, ProgressBar};
 use serde::de::IgnoredAny;
 
-use super::csv_export::{self, CsvRows};
-use super::dump::Entry;
-use super::exit::WrongUsage;
-use super::pages::{MAX_KEYS, Pages};
+use starling_admin::dump::Entry;
+use starling_admin::errors::WrongUsage;
+use starling_admin::pages::{MAX_KEYS, Pages};
+use starling_import::csv_export::{self, CsvRows};
 
 /// The form of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -106,12 +106,12 @@ pub(super) fn readable(mut entry: Entry) -> anyhow::Result<Entry> {
 pub(super) fn shortened(value: &[u8]) -> String {
     const MOST_BYTES: usize = 200;
     if value.len() <= MOST_BYTES {
-        return super::list::shown(value);
+        return starling_admin::words::shown(value);
     }
     // Don't cut a character of UTF-8 in two.
     let end =
         (MOST_BYTES - 3..=MOST_BYTES).rfind(|at| value[*at] & 0xc0 != 0x80).unwrap_or(MOST_BYTES);
-    format!("{}… ({} bytes)", super::list::shown(&value[..end]), value.len())
+    format!("{}… ({} bytes)", starling_admin::words::shown(&value[..end]), value.len())
 }
 
 /// Formats a key's value or siblings as one line.

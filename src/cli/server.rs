@@ -9,9 +9,11 @@ use clap::builder::NonEmptyStringValueParser;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getppid, getrlimit, setrlimit};
 use tracing::{error, info, warn};
 
-use super::exit::{self, Outcome, WrongUsage};
+use super::exit::{self, Outcome};
 use super::node_signals::NodeSignals;
 use super::output::tell;
+use starling_admin::errors::WrongUsage;
+use starling_admin::errors::in_one_line;
 use starling_config::{Loaded, LogFormat, MemoryLimit, Overrides, Settings};
 use starling_server::{Controls, NewCluster, Start, StartOptions, invited, return_freed_memory};
 use starling_telemetry::AuditLog;
@@ -92,7 +94,7 @@ pub(super) async fn run(args: ServerArgs) -> anyhow::Result<Outcome> {
     match format.unwrap_or_else(|| LogFormat::load(file.as_deref(), std::env::vars_os())) {
         LogFormat::Text => Err(error),
         LogFormat::Json => {
-            tell!("{}", starling_telemetry::tracing::last_json_line(&exit::in_one_line(&error)));
+            tell!("{}", starling_telemetry::tracing::last_json_line(&in_one_line(&error)));
             Ok(Outcome::Code(exit::of_failure(&error)))
         }
     }
@@ -190,7 +192,7 @@ impl ServerArgs {
     /// Reads the settings again, and applies those that can change without a restart.
     fn reload(&self, controls: &Controls) {
         let loaded = self.load(self.flags()).inspect_err(|error| {
-            error!(error = exit::in_one_line(error), "the settings were not reloaded");
+            error!(error = in_one_line(error), "the settings were not reloaded");
         });
         controls.reload(loaded.as_ref().ok().map(|loaded| &loaded.settings));
     }

@@ -4,8 +4,8 @@ use std::os::unix::ffi::OsStrExt;
 use clap::{CommandFactory, Parser};
 
 use super::Cli;
-use super::client::KeyName;
 use super::table::{Align, Cell, Table};
+use starling_admin::client::KeyName;
 
 fn parse(words: &[&str]) -> Result<Cli, clap::Error> {
     Cli::try_parse_from([&["starling"], words].concat())

@@ -5,13 +5,14 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use http::StatusCode;
 
-use super::client::{MAYBE_DONE, NodeArgs, json as json_of, problem, read, send, send_write};
 use super::exit::Outcome;
-use super::features::{ISOLATION, LIMITS, SITES};
-use super::limits::{self, LimitArg};
 use super::output;
 use super::table::{Align, Cell, Table};
+use crate::client::NodeArgs;
 use crate::output::tell;
+use starling_admin::client::{MAYBE_DONE, json as json_of, problem, read, send, send_write};
+use starling_admin::features::{ISOLATION, LIMITS, SITES};
+use starling_admin::limits::{self, LimitArg};
 use starling_api::tokens::{MadeToken, TokenPatch, TokenRequest, TokenView, TokensView};
 use starling_types::{BucketPattern, CallerName, Right, Rights};
 

@@ -9,11 +9,11 @@ use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use super::client::NodeArgs;
 use super::exit::Outcome;
 use super::output::{self, tell};
 use super::signals::StopSignals;
 use super::table::{Align, Cell, Table};
+use crate::client::NodeArgs;
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView};
 use starling_api::top::{ManySiblingsView, RatesView, TokenRatesView, TopView};
 
@@ -129,7 +129,7 @@ async fn gather(args: &TopArgs) -> anyhow::Result<ClusterTop> {
         |node: &&NodeView| node.state != NodeState::Down && node.role != NodeRole::Candidate;
     let nodes: Vec<&NodeView> = cluster.nodes.iter().filter(serves).collect();
     let ask = async |node: &NodeView| {
-        let client = args.node.client_for(&cluster, node)?;
+        let client = args.node.endpoints().client_for(&cluster, node)?;
         let response = timeout(PATIENCE, client.get::<TopView>("/v1/top")).await;
         response.map_err(|_| anyhow!("no response within {PATIENCE:?}"))?
     };

@@ -4,9 +4,9 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use super::client::KeyName;
 use super::exit::Outcome;
 use super::put::{IN_DOUBT, WriteArgs};
+use starling_admin::client::KeyName;
 use starling_types::Lifespan;
 
 /// Sets how long a value lives from now on, and keeps the value.

@@ -16,11 +16,12 @@ use serde_json::Value;
 use starling_client::{Bytes, ChangePage, Changes};
 use tokio::time::timeout;
 
-use super::client::{NodeArgs, problem, send};
 use super::exit::Outcome;
-use super::list::shown;
 use super::output::{self, tell};
 use super::signals::StopSignals;
+use crate::client::NodeArgs;
+use starling_admin::client::{problem, send};
+use starling_admin::words::shown;
 use starling_types::Bucket;
 
 /// Warn the user after this long without a page. Healthy nodes send one at least every 15 s, even if nothing has

@@ -54,7 +54,7 @@ readonly CHECKS="$ROOT/tests/checks" VENV="$TOOLS_DIR/python"
 
 # Cargo builds dependencies again for each set of features. So the steps that run tests select one of these two sets of packages.
 readonly ALL_CRATES=(--locked --workspace --features starling/sim)
-readonly QUICK_CRATES=(--locked --workspace --exclude starling --exclude starling-cli --exclude starling-server --exclude starling-rocks)
+readonly QUICK_CRATES=(--locked --workspace --exclude starling --exclude starling-backup --exclude starling-cli --exclude starling-server --exclude starling-rocks)
 # All steps of `default` and `slow` share this build, except those that need an optimised simulator.
 readonly TEST_BUILD=("${ALL_CRATES[@]}" --config "$ROOT/.cargo/checks.toml")
 readonly SIMULATOR_BUILD=("${TEST_BUILD[@]}" --config "$ROOT/.cargo/simulator.toml" --test simulator)
@@ -240,7 +240,7 @@ step_quick_lints() {
     ensure_quick_tools
     local packages
     packages="$(cargo tree "${QUICK_CRATES[@]}" --prefix none)"
-    [[ "$packages" != *librocksdb-sys* ]] || die "only rocks, server and cli may depend on RocksDB. See: cargo tree --workspace --invert rocksdb"
+    [[ "$packages" != *librocksdb-sys* ]] || die "only rocks, server, backup and cli may depend on RocksDB. See: cargo tree --workspace --invert rocksdb"
     lint "${QUICK_CRATES[@]}"
 }
 

@@ -1,22 +1,19 @@
-//! `starling backup list`, and the names of backups.
+//! `starling backup list`.
 
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
-use super::coverage;
-use super::documents::{BackupPlan, Completion};
-use super::history::overview::{self, HistorySummary};
-use super::order::StoredBackup;
-use super::target::TargetArgs;
+use super::TargetArgs;
 use crate::exit::Outcome;
-use crate::output::{self, span, tell};
+use crate::output::{self, tell};
 use crate::table::{Align, Table};
-
-/// How far the clocks of two machines may differ.
-const CLOCKS_DIFFER_MS: u64 = 5 * 60 * 1_000;
+use starling_backup::documents::Completion;
+use starling_backup::history::names::TimeSpan;
+use starling_backup::history::overview::{self, HistorySummary};
+use starling_backup::history::times::shown_time;
+use starling_backup::naming::{rfc3339, rfc3339_with_ms, short_cluster, state};
+use starling_backup::order::StoredBackup;
 
 #[derive(Args, Debug)]
 pub(crate) struct ListBackupsArgs {
@@ -28,7 +25,7 @@ pub(crate) struct ListBackupsArgs {
 }
 
 pub(super) async fn run(args: ListBackupsArgs) -> anyhow::Result<Outcome> {
-    let target = args.target.open()?;
+    let target = args.target.place().open()?;
     let mut backups = Vec::new();
     for StoredBackup { name, folder, completion, .. } in target.backups_in_order().await? {
         if folder.is_complete {
@@ -45,7 +42,7 @@ pub(super) async fn run(args: ListBackupsArgs) -> anyhow::Result<Outcome> {
         };
         let mut listed = json!({"backups": backups.iter().map(one).collect::<Vec<_>>()});
         if !histories.is_empty() {
-            listed["histories"] = histories.iter().map(HistorySummary::describe).collect();
+            listed["histories"] = histories.iter().map(describe_history).collect();
         }
         output::write_json(&listed)?;
     } else if backups.is_empty() && histories.is_empty() {
@@ -53,7 +50,7 @@ pub(super) async fn run(args: ListBackupsArgs) -> anyhow::Result<Outcome> {
     } else {
         let tables = [
             (!backups.is_empty()).then(|| render(&backups)),
-            (!histories.is_empty()).then(|| overview::render(&histories)),
+            (!histories.is_empty()).then(|| render_histories(&histories)),
         ];
         output::write(tables.into_iter().flatten().collect::<Vec<_>>().join("\n").as_bytes())?;
     }
@@ -84,30 +81,6 @@ fn render(backups: &[(String, Option<Completion>)]) -> String {
     table.render()
 }
 
-/// The state of a finished backup.
-pub(super) fn state(plan: &BackupPlan) -> &'static str {
-    if coverage::gaps(plan).is_empty() { "complete" } else { "partial" }
-}
-
-/// Names a finished backup, with its age and its cluster.
-pub(super) fn introduce(name: &str, plan: &BackupPlan) -> String {
-    let age = match seconds_since(plan.begun_ms) {
-        Some(seconds) => format!("{} old", span(seconds)),
-        None => "dated in the future".into(),
-    };
-    format!("backup {name}, {}, {age}, of cluster {}", state(plan), short_cluster(plan))
-}
-
-/// How long ago a time was. `None` if it is well in the future.
-pub(super) fn seconds_since(ms: u64) -> Option<u64> {
-    let now_ms = now_ms();
-    (ms <= now_ms + CLOCKS_DIFFER_MS).then(|| now_ms.saturating_sub(ms) / 1_000)
-}
-
-fn short_cluster(plan: &BackupPlan) -> String {
-    plan.cluster_id.chars().take(8).collect()
-}
-
 /// A backup as `--json` shows it.
 pub(super) fn describe(name: &str, completion: &Completion) -> Value {
     let Completion { plan, finished_ms, files, bytes, .. } = completion;
@@ -124,27 +97,40 @@ pub(super) fn describe(name: &str, completion: &Completion) -> Value {
     })
 }
 
-/// The name of a backup that begins at this time: the date and the time in UTC.
-pub(super) fn name_at(ms: u64) -> String {
-    let at = moment(ms);
-    let (hour, minute, second, milli) = at.to_hms_milli();
-    format!("{}T{hour:02}{minute:02}{second:02}.{milli:03}Z", at.date())
+fn render_histories(all: &[HistorySummary<'_>]) -> String {
+    let columns = ["HISTORY", "STATE", "EARLIEST", "LATEST", "SIZE", "CLUSTER"];
+    let mut table = Table::new(
+        columns.map(|name| (name, if name == "SIZE" { Align::Right } else { Align::Left })),
+    );
+    let mut remarks = String::new();
+    for summary in all {
+        let (bucket, cluster) = (&summary.history.bucket, summary.history.short_cluster());
+        let [earliest, latest] = [summary.earliest_ms(), summary.latest_ms()]
+            .map(|ms| ms.map_or("-".into(), shown_time));
+        for TimeSpan { from_ms, until_ms } in summary.gaps() {
+            let what = if from_ms < until_ms { "a gap" } else { "the clock was set back" };
+            remarks += &format!(
+                "{bucket} of {cluster}: {what} from {} to {}\n",
+                shown_time(from_ms),
+                shown_time(until_ms)
+            );
+        }
+        remarks.extend(summary.missing.iter().map(|path| format!("missing: {path}\n")));
+        let size = HumanBytes(summary.bytes).to_string();
+        table.push(
+            [bucket.to_string(), summary.state().into(), earliest, latest, size, cluster]
+                .map(Into::into),
+        );
+    }
+    table.render() + &remarks
 }
 
-pub(super) fn now_ms() -> u64 {
-    u64::try_from(OffsetDateTime::now_utc().unix_timestamp_nanos() / 1_000_000).unwrap_or_default()
-}
-
-pub(super) fn rfc3339(ms: u64) -> String {
-    moment(ms).format(&Rfc3339).unwrap_or_default()
-}
-
-/// A date with three decimals, as the API writes it.
-pub(super) fn rfc3339_with_ms(ms: u64) -> String {
-    format!("{}.{:03}Z", rfc3339(ms - ms % 1_000).trim_end_matches('Z'), ms % 1_000)
-}
-
-fn moment(ms: u64) -> OffsetDateTime {
-    let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000);
-    at.unwrap_or(OffsetDateTime::UNIX_EPOCH)
+/// The history as `--json` shows it.
+pub(super) fn describe_history(summary: &HistorySummary<'_>) -> Value {
+    let gap = |gap: TimeSpan| json!({"from": rfc3339_with_ms(gap.from_ms), "until": rfc3339_with_ms(gap.until_ms)});
+    json!({
+        "bucket": summary.history.bucket, "cluster_id": summary.history.cluster, "state": summary.state(),
+        "earliest": summary.earliest_ms().map(rfc3339_with_ms), "latest": summary.latest_ms().map(rfc3339_with_ms),
+        "gaps": summary.gaps().map(gap).collect::<Vec<_>>(), "missing": summary.missing, "files": summary.files, "bytes": summary.bytes,
+    })
 }

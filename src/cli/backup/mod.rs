@@ -1,38 +1,28 @@
-//! `starling backup`.
-//!
-//! `target` opens a folder or an S3 bucket, `catalog` defines the layout of its backups, and `order` sorts them. `contents`
-//! reads a backup's keys. `members` calls the nodes. `history` defines and reads the history of buckets. The other files
-//! are the commands and their steps.
+//! `starling backup`: the arguments, questions and output. The crate `backup` does the work.
 
-mod catalog;
-mod contents;
-mod copy;
-mod coverage;
+mod confirming;
 mod create;
 mod delete;
-mod documents;
-mod fields;
 mod follow;
 mod history;
-mod indexes;
-mod limits;
 mod list;
-mod marker;
-mod members;
-mod order;
-mod properties;
 mod restore;
-mod s3;
 mod show;
-mod target;
 mod undo;
 mod verify;
-mod workspace;
 
-use clap::Subcommand;
-use indicatif::{ProgressBar, ProgressStyle};
+use std::ffi::OsString;
+use std::path::PathBuf;
 
-use super::exit::Outcome;
+use clap::{Args, Subcommand};
+use tokio_util::sync::CancellationToken;
+
+use crate::exit::Outcome;
+use crate::signals::StopSignals;
+use crate::terminal;
+use starling_backup::contents::BackupPart;
+use starling_backup::target::TargetPlace;
+use starling_types::{Bucket, NodeId};
 
 /// The subcommands of `starling backup`.
 #[derive(Debug, Subcommand)]
@@ -48,7 +38,7 @@ pub(super) enum BackupCommand {
     /// right `read`. After a restart it goes on where it was. A second follower waits, and takes over when the first one ends.
     Follow(follow::FollowHistoryArgs),
     /// Show the earlier states of one key, with their times
-    History(history::key::KeyHistoryArgs),
+    History(history::KeyHistoryArgs),
     /// Take back the changes of a bucket between two times, and keep all later writes
     ///
     /// Without --yes, it only shows what it would do, and prints the command that does it. It needs a history, which
@@ -88,7 +78,7 @@ pub(super) async fn run(command: BackupCommand) -> anyhow::Result<Outcome> {
     match command {
         BackupCommand::Create(args) => create::run(args).await,
         BackupCommand::Follow(args) => follow::run(args).await,
-        BackupCommand::History(args) => history::key::run(args).await,
+        BackupCommand::History(args) => history::run(args).await,
         BackupCommand::Undo(args) => undo::run(args).await,
         BackupCommand::List(args) => list::run(args).await,
         BackupCommand::Show(args) => show::run(args).await,
@@ -103,24 +93,64 @@ fn jobs() -> clap::builder::RangedI64ValueParser<u16> {
     clap::value_parser!(u16).range(1..=64)
 }
 
-/// A progress bar that counts bytes. It disappears when it is dropped.
-fn bytes_bar(doing: &'static str, bytes: u64) -> ProgressBar {
-    let template =
-        "{bar:24} {percent:>3} %  {msg} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} to go";
-    bar(bytes, template).with_message(doing)
+#[derive(Args, Debug)]
+struct TargetArgs {
+    /// A folder, or s3://BUCKET/PREFIX. S3 uses the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION,
+    /// AWS_ENDPOINT_URL and AWS_CA_BUNDLE
+    target: String,
+    /// Without keys for S3, get credentials from the metadata service of this EC2 instance
+    #[arg(long)]
+    instance_role: bool,
 }
 
-/// Shows that work of an unknown length goes on. It disappears when it is dropped.
-fn spinner(doing: &'static str) -> ProgressBar {
-    let spinner = bar(0, "{spinner} {msg}, {elapsed}").with_message(doing);
-    spinner.enable_steady_tick(std::time::Duration::from_millis(200));
-    spinner
+impl TargetArgs {
+    fn place(&self) -> TargetPlace {
+        TargetPlace {
+            target: self.target.clone(),
+            instance_role: self.instance_role,
+            progress: terminal::progress(),
+        }
+    }
 }
 
-fn bar(length: u64, template: &str) -> ProgressBar {
-    let style = ProgressStyle::with_template(template).expect("a valid template");
-    ProgressBar::new(length).with_style(style.progress_chars("━━ "))
+/// Which part of a backup is read, and how.
+#[derive(Args, Clone, Debug)]
+struct PartArgs {
+    /// Only this bucket
+    #[arg(long)]
+    bucket: Option<Bucket>,
+    /// Only the keys that begin with this text
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    prefix: Option<OsString>,
+    /// Don't read the files of this node, for example because one is damaged
+    #[arg(long, value_name = "NODE")]
+    without: Vec<NodeId>,
+    /// Where the progress and the files from S3 are kept meanwhile [default: ~/.cache]
+    #[arg(long, value_name = "DIR")]
+    work_dir: Option<PathBuf>,
 }
 
-#[cfg(test)]
-mod tests;
+impl From<PartArgs> for BackupPart {
+    fn from(PartArgs { bucket, prefix, without, work_dir }: PartArgs) -> Self {
+        Self { bucket, prefix, without, work_dir }
+    }
+}
+
+#[derive(Args, Debug, Default)]
+struct ClusterChoice {
+    /// The cluster whose history is meant, as `starling backup list` names it. Needed only if there are several
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
+}
+
+/// Returns a token that a stop signal cancels.
+fn stop_on_signal() -> std::io::Result<CancellationToken> {
+    let mut signals = StopSignals::catch()?;
+    let stop = CancellationToken::new();
+    let stopping = stop.clone();
+    tokio::spawn(async move {
+        signals.received().await;
+        stopping.cancel();
+    });
+    Ok(stop)
+}

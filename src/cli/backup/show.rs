@@ -4,20 +4,16 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use indicatif::{HumanBytes, HumanCount};
-use serde::Serialize;
 use serde_json::{Value, json};
-use tokio::task::spawn_blocking;
 
-use super::contents::{BackupContents, BackupDocuments, PartArgs};
-use super::list::{introduce, rfc3339, state};
-use super::properties;
-use super::target::TargetArgs;
-use super::workspace::Workspace;
+use super::{PartArgs, TargetArgs};
 use crate::exit::Outcome;
-use crate::node_clock::NodeClock;
 use crate::output;
 use crate::table::{Align, Table};
-use starling_types::Bucket;
+use starling_backup::naming::{introduce, rfc3339, state};
+use starling_backup::properties;
+use starling_backup::show::{SavedBucket, count_keys};
+use starling_types::{Bucket, Key};
 
 #[derive(Args, Debug)]
 pub(crate) struct ShowBackupArgs {
@@ -35,30 +31,12 @@ pub(crate) struct ShowBackupArgs {
     json: bool,
 }
 
-/// One bucket of a backup.
-#[derive(Debug, Default, Serialize)]
-struct SavedBucket {
-    keys: u64,
-    /// The size of the values.
-    bytes: u64,
-    properties: Value,
-}
-
 pub(super) async fn run(args: ShowBackupArgs) -> anyhow::Result<Outcome> {
-    let target = args.target.open()?;
+    let target = args.target.place().open()?;
     let backup = target.choose(args.backup.as_deref()).await?;
-    let documents = BackupDocuments::read(&target, &backup, &args.part.without).await?;
-    let plan = documents.plan.clone();
-    let identity = json!(["show", plan.id.to_string(), std::process::id()]).to_string();
-    let workspace = Workspace::open(args.part.work_dir.as_deref(), &identity)?;
-    let counted = async {
-        let contents = documents.open(&target, &workspace, &args.part, NodeClock::local()).await?;
-        spawn_blocking(move || count(&contents, args.keys)).await?
-    };
-    let counted = counted.await;
-    let removed = workspace.remove();
-    let buckets = counted?;
-    removed?;
+    let found =
+        move |key: &Key| Ok(!args.keys || output::write_on(&[key.as_bytes(), b"\n"].concat())?);
+    let (plan, buckets) = count_keys(&target, &backup, &args.part.into(), found).await?;
     if args.json {
         output::write_json(&json!({
             "name": backup.name, "state": state(&plan), "begun": rfc3339(plan.begun_ms),
@@ -69,26 +47,6 @@ pub(super) async fn run(args: ShowBackupArgs) -> anyhow::Result<Outcome> {
         output::write(render(&buckets, &plan.defaults).as_bytes())?;
     }
     Ok(Outcome::Done)
-}
-
-/// Reads all keys, and prints them if asked to. Blocks.
-fn count(contents: &BackupContents, prints: bool) -> anyhow::Result<BTreeMap<Bucket, SavedBucket>> {
-    let mut all = BTreeMap::new();
-    for (bucket, partitions) in &contents.buckets {
-        let properties = contents.plan.properties(bucket).clone();
-        let mut saved = SavedBucket { properties, ..SavedBucket::default() };
-        for found in partitions.iter().flat_map(|partition| contents.keys(bucket, *partition)) {
-            let (key, versions) = found?;
-            let values = versions.iter().filter_map(|version| version.value());
-            saved.keys += 1;
-            saved.bytes += values.map(|value| value.body.len() as u64).sum::<u64>();
-            if prints && !output::write_on(&[key.as_bytes(), b"\n"].concat())? {
-                return Ok(all);
-            }
-        }
-        all.insert(bucket.clone(), saved);
-    }
-    Ok(all)
 }
 
 fn render(buckets: &BTreeMap<Bucket, SavedBucket>, defaults: &Value) -> String {

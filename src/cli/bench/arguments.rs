@@ -10,10 +10,10 @@ use std::time::Duration;
 use clap::Args;
 use rustls::pki_types::ServerName;
 
-use crate::access::AccessArgs;
-use crate::client::Client;
-use crate::exit::WrongUsage;
+use crate::client::{AccessArgs, connect};
 use crate::level;
+use starling_admin::client::Client;
+use starling_admin::errors::WrongUsage;
 use starling_api::buckets::{BucketView, LevelView};
 use starling_load::access::Access;
 use starling_load::keys::{Distribution, Keys};
@@ -259,12 +259,12 @@ impl BenchArgs {
 
     /// A client of the first node, for requests that the load generator can't send.
     pub(super) fn client(&self) -> anyhow::Result<Client> {
-        Client::with(self.node.first().map_or("", String::as_str), &self.access)
+        connect(self.node.first().map_or("", String::as_str), &self.access.files())
     }
 
     /// A client that tries all nodes.
     pub(super) fn client_of_all(&self) -> anyhow::Result<Client> {
-        Client::with(&self.node.join(","), &self.access)
+        connect(&self.node.join(","), &self.access.files())
     }
 
     /// Whether the reads, and whether the writes, reach a majority of a key's replicas in this bucket.
@@ -307,7 +307,7 @@ impl BenchArgs {
         let places: Vec<Place> = self
             .node
             .iter()
-            .map(|node| Place::of(&self.access.url(node)))
+            .map(|node| Place::of(&self.access.files().url(node)))
             .collect::<Result<_, _>>()?;
         let has_tls = |place: &Place| place.name.is_some();
         if places.iter().any(has_tls) && !places.iter().all(has_tls) {
@@ -318,10 +318,10 @@ impl BenchArgs {
     }
 
     fn access(&self, places: &[Place]) -> anyhow::Result<Access> {
-        let authorization = self.access.token()?.map(|token| format!("Bearer {token}"));
+        let authorization = self.access.files().token()?.map(|token| format!("Bearer {token}"));
         let names = places.iter().filter_map(|place| Some((place.address, place.name.clone()?)));
         let names: BTreeMap<_, _> = names.collect();
-        let tls = if names.is_empty() { None } else { Some(Arc::new(self.access.tls()?)) };
+        let tls = if names.is_empty() { None } else { Some(Arc::new(self.access.files().tls()?)) };
         Ok(Access { tls, names, authorization })
     }
 }

@@ -7,10 +7,10 @@ use anyhow::{Context as _, bail};
 use tokio::time::Instant;
 
 use super::BenchArgs;
-use crate::client::Client;
-use crate::import::counted;
 use crate::output::tell;
-use crate::pages::{MAX_KEYS, Pages};
+use starling_admin::client::Client;
+use starling_admin::pages::{MAX_KEYS, Pages};
+use starling_admin::words::counted;
 use starling_api::buckets::BucketView;
 use starling_load::Plan;
 use starling_load::request::GROUP;

@@ -3,9 +3,10 @@
 use anyhow::{Context as _, ensure};
 use clap::Args;
 
-use crate::client::{NodeArgs, json, read, send};
+use crate::client::NodeArgs;
 use crate::exit::Outcome;
 use crate::output::tell;
+use starling_admin::client::{json, read, send};
 use starling_api::cluster::{ClusterView, NodeState, NodeView};
 use starling_api::status::Acknowledged;
 use starling_types::NodeId;
@@ -38,7 +39,8 @@ pub(crate) async fn run(args: AcknowledgeArgs) -> anyhow::Result<Outcome> {
         tell!("there is no alarm to acknowledge");
     }
     for node in alarmed {
-        let request = args.node.client_for(&cluster, node)?.request("DELETE", "/v1/alarms");
+        let request =
+            args.node.endpoints().client_for(&cluster, node)?.request("DELETE", "/v1/alarms");
         let response = send(request).await.and_then(|response| json(&response));
         let Acknowledged { alarms } = read(&response.with_context(|| node.id.to_string())?)?;
         if !alarms.is_empty() {

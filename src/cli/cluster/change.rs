@@ -12,11 +12,13 @@ use tokio::time::sleep;
 
 use super::repeated::{Repeated, absent, is_in_effect, is_removed, recognise};
 use super::waiting::advice;
-use crate::client::{self, Client, NodeArgs, read, send};
-use crate::exit::{Outcome, WrongUsage};
+use crate::client::NodeArgs;
+use crate::exit::Outcome;
 use crate::output;
 use crate::output::tell;
 use crate::table::{Align, Table};
+use starling_admin::client::{self, Client, read, send};
+use starling_admin::errors::WrongUsage;
 use starling_api::cluster::{
     ClusterView, NodeRole, NodeState, NodeView, PhaseView, TransitionView,
 };

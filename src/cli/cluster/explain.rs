@@ -4,10 +4,11 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use crate::client::{KeyName, NodeArgs};
+use crate::client::NodeArgs;
 use crate::exit::Outcome;
 use crate::table::{Align, Cell, Table};
 use crate::{exact_groups, output};
+use starling_admin::client::KeyName;
 use starling_api::explain::{ExplainReplica, ExplainVersion, ExplainView};
 
 /// Shows where a key lies on the ring and what each of its replicas holds, and the leader if its bucket is exact. Repairs

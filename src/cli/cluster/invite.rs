@@ -6,10 +6,12 @@ use anyhow::bail;
 use clap::Args;
 use futures_util::future::join_all;
 
-use crate::client::{Client, NodeArgs, read, send};
-use crate::exit::{Outcome, WrongUsage};
+use crate::client::NodeArgs;
+use crate::exit::Outcome;
 use crate::output;
 use crate::output::tell;
+use starling_admin::client::{Client, read, send};
+use starling_admin::errors::WrongUsage;
 use starling_api::cluster::{ClusterView, NodeState, NodeView};
 use starling_api::invitations::{InvitationView, NewInvitation, Redemption};
 use starling_types::NodeId;
@@ -49,7 +51,8 @@ async fn ensure_issuer(nodes: &NodeArgs, client: &Client, invited: &NodeId) -> a
     let cluster: ClusterView = client.get("/v1/cluster").await?;
     let is_other = |node: &&NodeView| node.state == NodeState::Up && node.id != cluster.this_node;
     let others: Vec<&NodeView> = cluster.nodes.iter().filter(is_other).collect();
-    let clients: Vec<_> = others.iter().map(|node| nodes.client_for(&cluster, node).ok()).collect();
+    let clients: Vec<_> =
+        others.iter().map(|node| nodes.endpoints().client_for(&cluster, node).ok()).collect();
     let probes = clients.iter().map(|client| async { issues_certificates(client.as_ref()?).await });
     let found = join_all(probes).await;
     if found.contains(&Some(true)) {

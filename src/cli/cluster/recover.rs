@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 
-use crate::client::{Client, NodeArgs};
-use crate::exit::{Outcome, WrongUsage};
+use crate::client::NodeArgs;
+use crate::exit::Outcome;
 use crate::output::tell;
+use starling_admin::client::Client;
+use starling_admin::errors::WrongUsage;
 use starling_api::cluster::{ClusterView, NodeRole, RingView};
 use starling_api::topology::RecoverRequest;
 use starling_types::NodeId;

@@ -7,11 +7,12 @@ use anyhow::{bail, ensure};
 use clap::Args;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{Client, NodeArgs, json, read, send};
+use crate::client::NodeArgs;
 use crate::exit::Outcome;
 use crate::output;
 use crate::output::tell;
 use crate::table::{Align, Table};
+use starling_admin::client::{Client, json, read, send};
 use starling_api::cluster::{ClusterView, NodeRole, NodeState};
 use starling_api::repair::{ChosenCopy, PairView, RepairBegun, RepairView};
 use starling_types::NodeId;
@@ -160,8 +161,8 @@ async fn nodes(args: &NodeArgs) -> anyhow::Result<Vec<RepairedNode>> {
     let this = cluster.this_node;
     // Pin the client to the node that responded. With several addresses, it could otherwise fail over to another node.
     let own = cluster.nodes.iter().find(|node| node.id == this).and_then(|node| node.http.as_ref());
-    if let Some(http) = own.filter(|_| args.are_several()) {
-        client = args.client_of(http)?;
+    if let Some(http) = own.filter(|_| args.endpoints().are_several()) {
+        client = args.endpoints().client_of(http)?;
     }
     let mut asked = vec![RepairedNode { id: this.clone(), client }];
     for node in cluster.nodes {
@@ -170,7 +171,9 @@ async fn nodes(args: &NodeArgs) -> anyhow::Result<Vec<RepairedNode>> {
             continue;
         }
         match node.http.filter(|_| node.state != NodeState::Down) {
-            Some(http) => asked.push(RepairedNode { id: node.id, client: args.client_of(&http)? }),
+            Some(http) => {
+                asked.push(RepairedNode { id: node.id, client: args.endpoints().client_of(&http)? })
+            }
             None => tell!("{} is down: its replicas are compared when it is back", node.id),
         }
     }

@@ -3,9 +3,11 @@
 use clap::Args;
 
 use crate::bucket_contents::census;
-use crate::client::{Client, NodeArgs, json, read, send};
-use crate::exit::{Outcome, WrongUsage};
+use crate::client::NodeArgs;
+use crate::exit::Outcome;
 use crate::output;
+use starling_admin::client::{Client, json, read, send};
+use starling_admin::errors::WrongUsage;
 use starling_api::buckets::BucketsView;
 use starling_api::cluster::{ClusterPatch, ClusterView, NodeState};
 

@@ -5,11 +5,12 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::{tasks, upgrade, verdict, waiting, watch};
-use crate::client::{Client, NodeArgs, read};
+use crate::client::NodeArgs;
 use crate::exit::Outcome;
-use crate::output::span;
 use crate::table::{Align, Cell, Table};
 use crate::{exact_groups, output};
+use starling_admin::client::{Client, read};
+use starling_admin::words::span;
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView, RingView, TransitionView};
 use starling_api::status::CopiesView;
 use starling_api::verdict::Severity;

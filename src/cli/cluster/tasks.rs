@@ -1,9 +1,9 @@
 //! `starling cluster status --tasks`.
 
-use crate::client::Client;
 use crate::exit::Outcome;
 use crate::output;
 use crate::table::{Align, Cell, Table};
+use starling_admin::client::Client;
 use starling_api::tasks::{TaskState, TasksView};
 
 pub(super) async fn show(client: &Client, as_json: bool) -> anyhow::Result<Outcome> {

@@ -3,9 +3,11 @@
 use anyhow::anyhow;
 use clap::Args;
 
-use crate::client::{NodeArgs, read};
-use crate::exit::{Outcome, in_one_line};
+use crate::client::NodeArgs;
+use crate::exit::Outcome;
 use crate::output::{self, tell};
+use starling_admin::client::read;
+use starling_admin::errors::in_one_line;
 use starling_api::cluster::{ClusterView, UpgradeView};
 use starling_api::topology::Upgraded;
 

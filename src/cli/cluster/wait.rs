@@ -6,10 +6,12 @@ use anyhow::{bail, ensure};
 use clap::Args;
 use tokio::time::Instant;
 
-use crate::client::{Client, NodeArgs, read, send};
-use crate::exit::{Outcome, WrongUsage};
+use crate::client::NodeArgs;
+use crate::exit::Outcome;
 use crate::output::{self, tell};
-use crate::polling::{self, NotYet, PATIENCE, fetch, fetch_local};
+use starling_admin::client::{Client, read, send};
+use starling_admin::errors::WrongUsage;
+use starling_admin::polling::{self, NotYet, PATIENCE, fetch, fetch_local};
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView};
 use starling_api::repair::RepairView;
 use starling_api::verdict::Severity;
@@ -37,7 +39,8 @@ pub(crate) async fn run(args: WaitArgs) -> anyhow::Result<Outcome> {
         may_stop: true,
         warning: None,
     };
-    polling::until(Some(args.timeout), async || wait.check().await).await?;
+    polling::until(&crate::terminal::progress(), Some(args.timeout), async || wait.check().await)
+        .await?;
     if let Some(id) = args.only.as_ref().filter(|_| !wait.may_stop) {
         tell!(
             "starling: note: even now, some keys have too few replicas to keep a quorum without {id}"
@@ -76,7 +79,8 @@ impl Wait<'_> {
         let risk =
             cluster.verdict.as_ref().filter(|it| matches!(&*it.code, "damaged-keys" | "alarm"));
         self.warning = risk.map(|it| it.sentence.clone());
-        let clients = nodes.iter().map(|node| self.args.node.client_for(&cluster, node));
+        let clients =
+            nodes.iter().map(|node| self.args.node.endpoints().client_for(&cluster, node));
         let clients: Vec<Client> = clients.collect::<Result<_, _>>()?;
         for client in &clients {
             fetch(client, "/readyz").await?;
@@ -104,7 +108,7 @@ impl Wait<'_> {
     /// Checks that every live node sees the awaited nodes as up.
     async fn check_seen(&self, cluster: &ClusterView, awaited: &[&NodeView]) -> anyhow::Result<()> {
         for node in members(cluster).filter(|node| node.state == NodeState::Up) {
-            let client = self.args.node.client_for(cluster, node)?;
+            let client = self.args.node.endpoints().client_for(cluster, node)?;
             let theirs: ClusterView = read(&fetch_local(&client, "/v1/cluster").await?)?;
             let is_seen =
                 |id: &NodeId| members(&theirs).any(|it| it.id == *id && it.state == NodeState::Up);

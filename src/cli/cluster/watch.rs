@@ -7,10 +7,10 @@ use anyhow::anyhow;
 use tokio::time::{sleep, timeout};
 
 use super::status::Page;
-use crate::client::Client;
 use crate::exit::Outcome;
 use crate::output;
 use crate::signals::StopSignals;
+use starling_admin::client::Client;
 
 /// How often the node is asked.
 const ASK_EVERY: Duration = Duration::from_secs(2);

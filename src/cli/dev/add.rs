@@ -6,11 +6,12 @@ use anyhow::{bail, ensure};
 
 use super::folder::Folder;
 use super::plan::{NodePlan, check_ports};
-use crate::access::AccessArgs;
-use crate::client::{Client, read};
+use crate::client::connect;
 use crate::exit::Outcome;
 use crate::output;
-use crate::polling::{self, NotYet, fetch};
+use starling_admin::access::Access;
+use starling_admin::client::read;
+use starling_admin::polling::{self, NotYet, fetch};
 use starling_api::cluster::{ClusterView, NodeRole, NodeState};
 
 pub(super) async fn run(path: &Path, count: u16) -> anyhow::Result<Outcome> {
@@ -23,13 +24,13 @@ pub(super) async fn run(path: &Path, count: u16) -> anyhow::Result<Outcome> {
     super::show(new, &folder)?;
     let urls: Vec<String> =
         founders.nodes().iter().map(|node| format!("http://{}", node.http)).collect();
-    let access = AccessArgs::with_token_file(folder.admin_token(&founders.nodes()[0]));
-    let client = Client::with(&urls.join(","), &access)?;
+    let access = Access::with_token_file(folder.admin_token(&founders.nodes()[0]));
+    let client = connect(&urls.join(","), &access)?;
     let check = async || {
         ensure!(folder.is_claimed(), "`starling dev` has ended; the nodes join when it runs again");
         check_joined(&read(&fetch(&client, "/v1/cluster").await?)?, new)
     };
-    polling::until(None, check).await?;
+    polling::until(&crate::terminal::progress(), None, check).await?;
     output::write_line("ready")?;
     Ok(Outcome::Done)
 }

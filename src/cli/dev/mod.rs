@@ -19,12 +19,14 @@ use tokio::time::sleep;
 use self::folder::Folder;
 use self::plan::{MOST_NODES, NodePlan, Plan, check_ports};
 use self::processes::{EndedProcess, Processes};
-use super::client::Client;
 use super::exit::Outcome;
 use super::output;
 use super::signals::StopSignals;
+use crate::client::connect;
 use crate::output::tell;
 use crate::site;
+use starling_admin::access::Access;
+use starling_admin::client::Client;
 use starling_types::SiteName;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -126,7 +128,7 @@ fn show(nodes: &[NodePlan], folder: &Folder) -> anyhow::Result<()> {
 
 async fn all_ready(plan: &Plan, folder: &Folder) -> anyhow::Result<()> {
     for node in plan.nodes() {
-        let client = Client::new(&node.http.to_string())?;
+        let client = connect(&node.http.to_string(), &Access::default())?;
         while !is_ready(&client).await {
             sleep(POLL_INTERVAL).await;
         }

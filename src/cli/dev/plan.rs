@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 use anyhow::{Context as _, bail};
 
-use crate::exit::WrongUsage;
+use starling_admin::errors::WrongUsage;
 use starling_types::SiteName;
 
 /// A cluster knows at most seven others.

@@ -9,9 +9,10 @@ use tokio::time::{Instant, sleep};
 use super::POLL_INTERVAL;
 use super::folder::Folder;
 use super::plan::Plan;
-use crate::access::AccessArgs;
-use crate::client::{Client, problem, read};
+
 use crate::site;
+use starling_admin::access::Access;
+use starling_admin::client::{Client, problem, read};
 use starling_api::cluster::ClusterView;
 use starling_api::sites::SiteChange;
 use starling_api::tokens::MadeToken;
@@ -54,7 +55,8 @@ impl<'a> DevSite<'a> {
         let nodes: Vec<_> = plan.nodes_of(Some(name)).collect();
         let urls: Vec<_> = nodes.iter().map(|node| format!("http://{}", node.http)).collect();
         let admin_token = folder.admin_token(nodes[0]);
-        let client = Client::with(&urls[0], &AccessArgs::with_token_file(admin_token.clone()))?;
+        let client =
+            crate::client::connect(&urls[0], &Access::with_token_file(admin_token.clone()))?;
         // On a busy machine, a new cluster can be ready before its feature level has risen.
         while client.get::<ClusterView>("/v1/cluster").await?.feature_level < SITES_SINCE.get() {
             sleep(POLL_INTERVAL).await;

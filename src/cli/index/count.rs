@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::client::Client;
-use crate::import::counted;
-use crate::pages::{MAX_KEYS, Pages};
+use starling_admin::client::Client;
+use starling_admin::pages::{MAX_KEYS, Pages};
+use starling_admin::words::counted;
 use starling_api::buckets::BucketView;
 use starling_types::{Bucket, IndexName, Limit};
 

@@ -1,6 +1,5 @@
 //! `starling index`.
 
-pub(crate) mod builds;
 mod count;
 
 use anyhow::bail;
@@ -9,12 +8,14 @@ use serde_json::{Value, json};
 
 use self::builds::BuildEnd;
 use self::count::TermCount;
-use crate::client::{Client, NodeArgs, json as json_of, read};
+use crate::client::NodeArgs;
 use crate::exit::Outcome;
-use crate::features::INDEXES;
 use crate::output::{self, tell};
-use crate::pages::Pages;
 use crate::table::{Align, Table};
+use starling_admin::client::{Client, json as json_of, read};
+use starling_admin::features::INDEXES;
+use starling_admin::indexes::{self as builds, describe};
+use starling_admin::pages::Pages;
 use starling_api::buckets::BucketView;
 use starling_api::indexes::IndexView;
 use starling_types::{Bucket, IndexName};
@@ -166,9 +167,4 @@ pub(crate) fn render(bucket: &BucketView<String>) -> Option<String> {
         table.push([name.to_string(), fields.join(" "), unique.to_string(), state].map(Into::into));
     }
     (!bucket.indexes.is_empty()).then(|| table.render())
-}
-
-/// Formats an index on one line, such as `by-mail(/mail, unique)`.
-pub(crate) fn describe(name: &str, index: &IndexView) -> String {
-    format!("{name}({}{})", index.fields.join(" "), if index.unique { ", unique" } else { "" })
 }

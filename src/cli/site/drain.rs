@@ -8,10 +8,10 @@ use tokio::time::Instant;
 
 use super::list::SiteNames;
 use super::{SITES_PATH, status};
-use crate::client::{Client, read};
-use crate::features::SITES;
 use crate::output::tell;
-use crate::polling::{self, NotYet};
+use starling_admin::client::{Client, read};
+use starling_admin::features::SITES;
+use starling_admin::polling::{self, NotYet};
 use starling_api::sites::{PullState, PullView, SitesView};
 use starling_types::{Bucket, SiteName};
 
@@ -81,7 +81,7 @@ pub(crate) async fn drain(
         }
         Ok(lags)
     };
-    for lag in polling::until(None, check).await? {
+    for lag in polling::until(&crate::terminal::progress(), None, check).await? {
         tell!("starling: warning: {}", lag.warning());
     }
     Ok(())

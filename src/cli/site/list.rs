@@ -7,9 +7,8 @@ use anyhow::ensure;
 use clap::Args;
 
 use super::drain::drain;
-use crate::client::{Client, json, read};
-use crate::exit::WrongUsage;
-use crate::pages::send_again;
+use starling_admin::client::{Client, json, read};
+use starling_admin::errors::WrongUsage;
 use starling_api::buckets::BucketView;
 use starling_types::{Bucket, SiteName};
 
@@ -43,7 +42,7 @@ pub(crate) fn as_flag<'a>(names: impl IntoIterator<Item = &'a SiteName>) -> Opti
 
 pub(crate) async fn fetch(client: &Client, bucket: &Bucket) -> anyhow::Result<SiteNames> {
     let path = format!("/v1/buckets/{bucket}");
-    let response = send_again(|| Ok(client.request("GET", &path))).await?;
+    let response = client.send_again(|| client.request("GET", &path)).await?;
     Ok(read::<BucketView<String>>(&json(&response)?)?.sites)
 }
 

@@ -13,15 +13,16 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use starling_client::Request;
 
-use crate::access::{read_flag_file, with_scheme};
-use crate::client::{Client, NodeArgs, problem, send};
-use crate::exit::{Outcome, WrongUsage};
-use crate::features::SITES;
+use crate::client::NodeArgs;
+use crate::exit::Outcome;
 use crate::output;
+use starling_admin::access::{read_flag_file, with_scheme};
+use starling_admin::client::{Client, problem, send};
+use starling_admin::errors::WrongUsage;
+use starling_admin::features::SITES;
+use starling_admin::sites::SITES_PATH;
 use starling_api::sites::{SiteChange, SiteView, SitesView};
 use starling_types::SiteName;
-
-const SITES_PATH: &str = "/v1/sites";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SiteCommand {

@@ -5,9 +5,9 @@ use clap::Args;
 
 use super::{SITES_PATH, change, list};
 use crate::client::NodeArgs;
-use crate::exit::WrongUsage;
-use crate::features::SITES;
 use crate::output;
+use starling_admin::errors::WrongUsage;
+use starling_admin::features::SITES;
 use starling_api::sites::{PullView, RolledBack, SitesView};
 
 #[derive(Args, Debug)]

@@ -7,11 +7,13 @@ use clap::Args;
 use tokio::time::timeout;
 
 use super::{SITES_PATH, list};
-use crate::client::{Client, NodeArgs, read};
-use crate::exit::in_one_line;
-use crate::features::SITES;
+use crate::client::NodeArgs;
 use crate::output::{self, tell};
 use crate::table::{Align, Cell, Table};
+use starling_admin::client::{Client, read};
+use starling_admin::errors::in_one_line;
+use starling_admin::features::SITES;
+use starling_admin::sites::trouble;
 use starling_api::buckets::BucketsView;
 use starling_api::sites::{PullState, PullView, ReversePull, SiteView, SitesView};
 use starling_types::{Bucket, SiteName};
@@ -124,23 +126,6 @@ pub(super) fn span(seconds: Option<f64>) -> String {
     match seconds {
         None => "-".into(),
         Some(seconds) if seconds < 120.0 => format!("{seconds:.1} s"),
-        Some(seconds) => output::span(seconds.round() as u64),
-    }
-}
-
-/// Explains a state that may need an operator's action.
-pub(super) fn trouble(site: &SiteName, bucket: &Bucket, pull: &PullView) -> Option<String> {
-    match pull.state {
-        PullState::Waiting => {
-            Some(format!("{bucket} at {site} does not name this site in its --sites"))
-        }
-        PullState::Failing => {
-            let error = pull.error.as_deref().unwrap_or("unknown error");
-            Some(format!("{bucket} can't be pulled from {site}: {error}"))
-        }
-        PullState::Differs => {
-            Some(format!("{bucket} has other sites at {site}; every site has to name all others"))
-        }
-        PullState::Copying | PullState::Following | PullState::Unknown => None,
+        Some(seconds) => starling_admin::words::span(seconds.round() as u64),
     }
 }

@@ -2,21 +2,20 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use clap::Args;
-use serde_json::Value;
+
 use tokio::time::Instant;
 
-use super::{SITES_PATH, SiteArgs, find, list, require_shared, status};
-use crate::client::{Client, read};
-use crate::features::SITES;
+use super::{SiteArgs, find, list, require_shared};
 use crate::output;
-use crate::polling::{self, NotYet};
-use starling_api::sites::{PullState, PullView, SiteView, SitesView};
-use starling_types::{Bucket, SiteName, Ttl};
-
-/// How long a restore or an import waits for other sites. A lost site must not hold up the other buckets.
-const BULK_PATIENCE: &str = "1m";
+use starling_admin::client::{Client, read};
+use starling_admin::features::SITES;
+use starling_admin::polling::{self, NotYet};
+use starling_admin::sites::{SITES_PATH, missing};
+use starling_api::cluster::ClusterView;
+use starling_api::sites::SiteView;
+use starling_types::{SiteName, Ttl};
 
 /// How long a node may show an outdated state of a pull.
 const STALE_STATUS: Duration = Duration::from_secs(5);
@@ -37,7 +36,7 @@ pub(super) async fn run(args: &SiteWaitArgs) -> anyhow::Result<()> {
         refuse_lost_disks(&client).await?;
         check(&client, name, begun).await
     };
-    let site = polling::until(args.timeout, has_all).await?;
+    let site = polling::until(&crate::terminal::progress(), args.timeout, has_all).await?;
     let buckets = list::join(site.buckets.keys());
     Ok(output::write_line(&format!("caught up with {name} in {buckets}"))?)
 }
@@ -45,12 +44,13 @@ pub(super) async fn run(args: &SiteWaitArgs) -> anyhow::Result<()> {
 /// Fails while a lost disk may have held the only copy of pulled records. The pulls learn of that only once an operator
 /// accepts the loss.
 async fn refuse_lost_disks(client: &Client) -> anyhow::Result<()> {
-    let cluster = polling::fetch(client, "/v1/cluster").await?;
-    let verdict = &cluster["verdict"];
-    let mut commands =
-        verdict["advice"].as_array().into_iter().flatten().filter_map(|it| it["command"].as_str());
+    let cluster: ClusterView = read(&polling::fetch(client, "/v1/cluster").await?)?;
+    let Some(verdict) = cluster.verdict else { return Ok(()) };
+    // Nodes before 0.6.0 show it only in their advice.
+    let mut commands = verdict.advice.iter().filter_map(|it| it.command.as_ref());
+    let is_advised = verdict.code == "no-quorum" && commands.any(|it| it.contains("--accept-loss"));
     ensure!(
-        verdict["code"] != "no-quorum" || !commands.any(|it| it.contains("--accept-loss")),
+        !verdict.lost_disks.unwrap_or(is_advised),
         NotYet(
             "this site has lost disks, and perhaps pulled keys; follow `starling cluster status`"
                 .into()
@@ -80,56 +80,6 @@ pub(crate) async fn check(
         bail!(missing);
     }
     bail!(NotYet(missing))
-}
-
-/// Waits until this site has the other sites' writes to `bucket`, if the outcome of a restore or an import depends on
-/// the bucket's current values.
-///
-/// The caller sets `keeps_values` if it looks at current values to decide what to write. Document buckets always need
-/// the wait: a restored counter already includes other sites' increments, so increments that arrive afterwards would
-/// count twice.
-pub(crate) async fn before_bulk_writes(
-    client: &Client,
-    bucket: &Bucket,
-    keeps_values: bool,
-) -> anyhow::Result<()> {
-    let begun = Instant::now();
-    let properties: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
-    if properties["sites"].is_null() || !(keeps_values || properties["documents"] == true) {
-        return Ok(());
-    }
-    let has_joined =
-        |pull: &PullView| pull.state != PullState::Waiting || pull.behind_seconds.is_some();
-    let check = async || {
-        let waited = begun.elapsed();
-        let all: SitesView = read(&polling::fetch(client, SITES_PATH).await?)?;
-        for (name, mut site) in all.sites {
-            site.buckets.retain(|shared, pull| shared == bucket && has_joined(pull));
-            if let Some(missing) = missing(&name, &site, waited) {
-                bail!(NotYet(missing));
-            }
-        }
-        Ok(())
-    };
-    polling::until(Some(BULK_PATIENCE.parse()?), check).await.with_context(|| {
-        format!(
-            "nothing was written, because {bucket} may lack writes of another site. Repeat this once `starling site wait` \
-             succeeds with the same token, or write into another bucket"
-        )
-    })
-}
-
-/// Describes one pull whose lag exceeds `waited`, preferring a stuck one. `None` if all pulls have caught up.
-fn missing(name: &SiteName, site: &SiteView, waited: Duration) -> Option<String> {
-    let is_late = |pull: &PullView| pull.behind_seconds.is_none_or(|it| it > waited.as_secs_f64());
-    let is_stuck = |pull: &PullView| matches!(pull.state, PullState::Waiting | PullState::Failing);
-    let late = site.buckets.iter().filter(|(_, pull)| is_late(pull));
-    let (bucket, pull) = late.min_by_key(|(_, pull)| !is_stuck(pull))?;
-    Some(match status::trouble(name, bucket, pull) {
-        Some(trouble) if is_stuck(pull) => trouble,
-        _ if pull.state == PullState::Copying => format!("{bucket} is being copied from {name}"),
-        _ => format!("{bucket} has not caught up with {name}"),
-    })
 }
 
 #[cfg(test)]

@@ -19,12 +19,13 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::access::{read_flag_file, with_scheme};
 use super::chart;
-use super::client::NodeArgs;
-use super::exit::{Outcome, WrongUsage, in_one_line};
+use super::exit::Outcome;
 use super::output::{self, tell};
 use super::signals::StopSignals;
+use crate::client::NodeArgs;
+use starling_admin::access::{read_flag_file, with_scheme};
+use starling_admin::errors::{WrongUsage, in_one_line};
 use starling_api::cluster::ClusterView;
 use starling_types::{Bucket, Ttl};
 use starling_verify::report::Verdict;
@@ -157,7 +158,7 @@ fn other_sites(args: &VerifyArgs, first: &Nodes) -> Result<Vec<Nodes>, WrongUsag
     if ![0, args.site.len()].contains(&args.site_token_file.len()) {
         return Err(WrongUsage("give one --site-token-file for each --site, or none".into()));
     }
-    let has_tls = args.node.urls().iter().any(|url| url.starts_with("https://"));
+    let has_tls = args.node.endpoints().urls().iter().any(|url| url.starts_with("https://"));
     let mut tokens = args.site_token_file.iter().map(|it| read_flag_file("--site-token-file", it));
     let sites = args.site.iter().map(|site| {
         let urls: Vec<String> = site.split(',').map(|it| with_scheme(it.trim(), has_tls)).collect();
@@ -225,9 +226,9 @@ async fn run_workloads(args: &VerifyArgs) -> anyhow::Result<History> {
 
 /// Refuses nodes of several clusters, whose responses would contradict each other. Names the nodes that don't serve.
 async fn check_nodes(nodes: &NodeArgs) -> anyhow::Result<()> {
-    let urls = nodes.urls();
+    let urls = nodes.endpoints().urls();
     let asked = urls.iter().map(async |url| {
-        let client = nodes.client_at(url)?;
+        let client = nodes.endpoints().client_at(url)?;
         let view = timeout(FIRST_RESPONSE, client.get::<ClusterView>("/v1/cluster")).await;
         view.unwrap_or_else(|_| Err(anyhow!("no response from {url}")))
     });

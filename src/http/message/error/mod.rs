@@ -219,6 +219,7 @@ impl Failure {
             staleness: header(&headers::STALENESS).and_then(|ms| ms.parse().ok()),
             index: cause.index.as_ref().map(|index| index.as_str().into()),
             etag: header(&ETAG).map(Cow::from),
+            deleted: (cause.code == Code::NotFound).then(|| header(&headers::DELETED).is_some()),
         }
     }
 

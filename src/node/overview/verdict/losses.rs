@@ -63,6 +63,7 @@ pub fn no_quorum(facts: &Facts) -> Option<Finding> {
     let mut finding =
         Finding::new(Severity::Bad, "no-quorum", AT_RISK, act).because(refused(facts));
     if down.is_empty() && !facts.given_up.is_empty() {
+        finding.has_lost_disks = true;
         finding = finding.advise("Do", REFILLED, Some(SEND_LOST_AWAY.into()));
     }
     if are_emptied_next {
@@ -73,6 +74,7 @@ pub fn no_quorum(facts: &Facts) -> Option<Finding> {
         let text = "The other nodes are no majority. Run this through one of them, and then follow the status.";
         finding = finding.advise("First", text, Some(recover_without_emptied(facts)));
     } else if are_emptied_next {
+        finding.has_lost_disks = true;
         let text = "The others fill them again. Data that was only on the lost disks is gone.";
         finding = finding.advise("Do", text, Some(take_back(&facts.emptied, " --accept-loss")));
     }

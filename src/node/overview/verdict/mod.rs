@@ -44,6 +44,7 @@ struct Finding {
     act: String,
     why: String,
     advice: Vec<AdviceView>,
+    has_lost_disks: bool,
 }
 
 /// All situations except a healthy cluster, the worst first.
@@ -134,12 +135,21 @@ pub fn verdict(facts: &Facts) -> VerdictView {
         why: first.why,
         advice: first.advice,
         also,
+        lost_disks: Some(first.has_lost_disks),
     }
 }
 
 impl Finding {
     fn new(severity: Severity, code: &'static str, data: &'static str, act: String) -> Self {
-        Self { severity, code, data, act, why: String::new(), advice: Vec::new() }
+        Self {
+            severity,
+            code,
+            data,
+            act,
+            why: String::new(),
+            advice: Vec::new(),
+            has_lost_disks: false,
+        }
     }
 
     fn because(mut self, why: impl Into<String>) -> Self {

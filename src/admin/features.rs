@@ -1,0 +1,47 @@
+//! Explains that a cluster is too old for a feature. The old nodes' own errors mention only an unknown field or path.
+
+use anyhow::bail;
+
+use crate::client::Client;
+use crate::errors::Unanswered;
+use starling_api::cluster::ClusterView;
+use starling_types::{FeatureLevel, INDEXES_SINCE, LIMITS_SINCE, SITES_SINCE};
+
+/// A feature of release 0.4.0.
+pub struct NewFeature {
+    name: &'static str,
+    since: FeatureLevel,
+}
+
+pub static INDEXES: NewFeature = NewFeature { name: "indexes", since: INDEXES_SINCE };
+pub static LIMITS: NewFeature = NewFeature { name: "limits", since: LIMITS_SINCE };
+pub static SITES: NewFeature = NewFeature { name: "sites", since: SITES_SINCE };
+pub static ISOLATION: NewFeature = NewFeature { name: "isolated tokens", since: LIMITS_SINCE };
+
+impl NewFeature {
+    /// Fails if the cluster is known to be too old.
+    pub async fn require(&self, client: &Client) -> anyhow::Result<()> {
+        match client.get::<ClusterView>("/v1/cluster").await {
+            Ok(cluster) if cluster.feature_level < self.since.get() => {
+                bail!(
+                    "this cluster can't have {} yet. Upgrade all nodes to release 0.4.0 or later, and finish the upgrade; \
+                     `starling cluster status` shows how far it is. A cluster that has just started needs only `starling cluster wait`",
+                    self.name
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Replaces the error of a request that uses the feature, if the cluster is too old.
+    pub async fn explain<T>(
+        &self,
+        client: &Client,
+        result: anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        if result.as_ref().is_err_and(|error| !error.is::<Unanswered>()) {
+            self.require(client).await?;
+        }
+        result
+    }
+}

@@ -1,0 +1,19 @@
+//! A client for the tools that administer a cluster: requests with failover and retries, typed errors, and the waits that
+//! several tools share. It prints nothing, and reports through [`progress`].
+
+pub mod access;
+pub mod buckets;
+pub mod client;
+pub mod dump;
+pub mod errors;
+pub mod features;
+pub mod indexes;
+pub mod limits;
+pub mod node_clock;
+pub mod pages;
+pub mod polling;
+pub mod progress;
+pub mod retry;
+pub mod sites;
+pub mod transition;
+pub mod words;

@@ -1,0 +1,130 @@
+//! The clock that dates a follower's marks. It is monotonic, and anchored on the time of most nodes.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use anyhow::Context as _;
+
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use tokio::time::Instant;
+
+use starling_admin::node_clock::NodeClock;
+use starling_admin::progress::Progress;
+use starling_api::cluster::ClusterView;
+use starling_types::CLOCK_VOTES_SINCE;
+
+/// Clocks that are closer count as equal.
+const MARGIN: Duration = Duration::from_millis(100);
+
+/// The cluster notices a node's wrong clock within this time.
+const NOTICED_WITHIN: Duration = Duration::from_secs(30);
+
+/// Most nodes outvote a clock that is wrong by more than this.
+const OUTVOTED_BEYOND_MS: u64 = 5_000;
+
+/// The time in a response of `GET /v1/cluster`.
+#[derive(Clone, Copy, Debug)]
+pub struct ReportedTime {
+    time: OffsetDateTime,
+    asked: Instant,
+}
+
+impl ReportedTime {
+    /// Corrects the time if the view says how far the node's clock is from the others.
+    pub fn of(view: &ClusterView, asked: Instant) -> anyhow::Result<Self> {
+        let time = view.time.as_ref().and_then(|time| OffsetDateTime::parse(time, &Rfc3339).ok());
+        let time = time.context("the node does not report its time: upgrade it")?;
+        let own = view.nodes.iter().find(|node| node.id == view.this_node);
+        // A node that the others outvote reports their time already.
+        let is_corrected = |ms: &i64| {
+            view.feature_level >= CLOCK_VOTES_SINCE.get()
+                && view.nodes.len() > 2
+                && ms.unsigned_abs() > OUTVOTED_BEYOND_MS
+        };
+        let ahead_ms = own
+            .and_then(|node| node.status.as_ref()?.clock_ahead_ms)
+            .filter(|ms| !is_corrected(ms))
+            .unwrap_or_default();
+        Ok(Self { time: time - time::Duration::milliseconds(ahead_ms), asked })
+    }
+
+    /// Whether a clock has shown this time since the request began.
+    pub fn agrees_with(self, clock: NodeClock) -> bool {
+        (clock.now() - self.asked.elapsed() - MARGIN..clock.now() + MARGIN).contains(&self.time)
+    }
+
+    /// Call it right after the response.
+    pub fn clock(self, progress: &Progress) -> NodeClock {
+        NodeClock::of_response(self.time, self.asked.elapsed(), progress)
+    }
+}
+
+pub struct MarkClock {
+    clock: Cell<NodeClock>,
+    /// When a node last confirmed it.
+    confirmed: Cell<Instant>,
+    progress: Progress,
+}
+
+impl MarkClock {
+    pub fn new(clock: NodeClock, progress: &Progress) -> Self {
+        Self {
+            clock: Cell::new(clock),
+            confirmed: Cell::new(Instant::now()),
+            progress: progress.clone(),
+        }
+    }
+
+    pub const fn get(&self) -> NodeClock {
+        self.clock.get()
+    }
+
+    /// Adopts another time at once if this machine has it too. Otherwise one node's clock may have jumped, so it waits.
+    pub fn compare(&self, reported: ReportedTime) {
+        if !reported.agrees_with(self.get()) {
+            if !reported.agrees_with(NodeClock::local())
+                && self.confirmed.get().elapsed() < NOTICED_WITHIN
+            {
+                return;
+            }
+            self.clock.set(reported.clock(&self.progress));
+        }
+        self.confirmed.set(Instant::now());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn hour_ahead(noticed_ms: Option<i64>) -> ReportedTime {
+        let time = (OffsetDateTime::now_utc() + time::Duration::HOUR).format(&Rfc3339).unwrap();
+        let mut view = ClusterView { time: Some(time), ..crate::tests::cluster_view(&["up"]) };
+        let status = json!({
+            "age_seconds": 0, "started": "", "disk_bytes": 0, "takes_writes": true, "incomplete_partitions": 0, "damaged_keys": 0,
+            "alarms": [], "hints": 0, "hint_bytes": 0, "oldest_proof_seconds": 0, "overloaded": false, "latency_ms": {},
+            "requests": {"reads": 0, "writes": 0, "refused": 0, "failed": 0}, "clock_ahead_ms": noticed_ms
+        });
+        view.nodes[0].status = serde_json::from_value(status).unwrap();
+        ReportedTime::of(&view, Instant::now()).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn marks_follow_the_clocks_of_most_nodes() {
+        let clock = MarkClock::new(
+            NodeClock::local(),
+            &(std::sync::Arc::new(starling_admin::progress::Unobserved) as _),
+        );
+        for (noticed_ms, is_adopted) in [(None, false), (Some(3_600_000), false), (None, true)] {
+            clock.compare(hour_ahead(noticed_ms));
+            assert_eq!(
+                (clock.get().now() - OffsetDateTime::now_utc()).whole_minutes() > 30,
+                is_adopted
+            );
+            tokio::time::advance(NOTICED_WITHIN).await;
+        }
+    }
+}

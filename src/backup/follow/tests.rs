@@ -1,0 +1,245 @@
+//! Histories in a store in memory, against a model that remembers the state at every mark. Time is virtual.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::memory::InMemory;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use serde_json::json;
+use tokio::time::advance;
+
+use super::claims::Claims;
+use super::keeping::Keeping;
+use super::recorder::Recorder;
+use crate::history::History;
+use crate::history::file::{Change, Mark};
+use crate::target::BackupTarget;
+use crate::tests::target_on;
+use crate::workspace::Workspace;
+use starling_server::backup::ScratchMap;
+use starling_types::Bucket;
+
+type State = BTreeMap<Bytes, Bytes>;
+
+struct Recording<'a> {
+    history: History<'a>,
+    recorder: Recorder,
+    state: State,
+}
+
+impl<'a> Recording<'a> {
+    /// Continues the history in the target, or begins it.
+    async fn open(target: &'a BackupTarget) -> Self {
+        let history = History { target, cluster: "c".into(), bucket: Bucket::new("b").unwrap() };
+        let timeline = history.timeline().await.unwrap();
+        let mut recorder = Recorder::new(&timeline, None);
+        match timeline.tip() {
+            Some(tip) => {
+                recorder = Recorder::new(&timeline, Some(history.read(&tip).await.unwrap().head))
+            }
+            None => recorder.reset(json!({}), 3),
+        }
+        Self { history, recorder, state: State::new() }
+    }
+
+    /// An empty value deletes the key.
+    fn write(&mut self, key: impl ToString, value: impl ToString) {
+        let change = Change { key: key.to_string().into(), state: value.to_string().into() };
+        self.state.insert(change.key.clone(), change.state.clone());
+        self.state.retain(|_, value| !value.is_empty());
+        self.recorder.add(vec![change], "position".into());
+    }
+
+    fn mark(&mut self, second: u64) {
+        self.recorder.mark(Mark::new(second * 1_000 - 5, second * 1_000, None));
+    }
+
+    /// Gives the key `k` each of these times as its value, with a mark and a file for each.
+    async fn count(&mut self, seconds: impl IntoIterator<Item = u64>) {
+        for second in seconds {
+            self.write("k", second);
+            self.mark(second);
+            self.store().await;
+        }
+    }
+
+    async fn store(&mut self) {
+        self.recorder.flush(false);
+        for (name, content) in self.recorder.sealed.drain(..) {
+            self.history.target.put(&self.history.path(&name), content).await.unwrap();
+        }
+    }
+
+    async fn keep(&self, seconds: u64) {
+        let (timeline, folder) =
+            (self.history.timeline().await.unwrap(), tempfile::tempdir().unwrap());
+        let keeping = Keeping {
+            timeline: &timeline,
+            followed_ms: self.recorder.followed_ms(),
+            keep_ms: seconds * 1_000,
+        };
+        keeping.delete_unused().await.unwrap();
+        if let Some(file) = keeping.due_copy() {
+            keeping.copy_before(file, ScratchMap::create(folder.path()).unwrap()).await.unwrap();
+        }
+    }
+
+    async fn at(&self, ms: u64) -> anyhow::Result<State> {
+        let (timeline, folder) = (self.history.timeline().await?, tempfile::tempdir()?);
+        let point = timeline.moment(Some(ms)).await?.point;
+        let changes =
+            timeline.state_at(point, &[], ScratchMap::create(folder.path())?).try_concat().await?;
+        Ok(changes.into_iter().map(|change| (change.key, change.state)).collect())
+    }
+
+    /// The value of `k`, or the error.
+    async fn shown(&self, ms: u64) -> String {
+        self.at(ms)
+            .await
+            .map_or_else(|error| error.to_string(), |it| it[&b"k"[..]].escape_ascii().to_string())
+    }
+}
+
+fn target() -> BackupTarget {
+    target_on(Arc::new(InMemory::new()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_moment_of_the_window_stays_and_the_target_does_not_grow() {
+    let (target, mut random) = (target(), StdRng::seed_from_u64(1));
+    let (mut it, mut model) = (Recording::open(&target).await, BTreeMap::new());
+    for second in 1..=400 {
+        advance(Duration::from_secs(1)).await;
+        if second % 170 == 0 {
+            it.recorder.reset(json!({}), 3);
+            it.state.clear();
+        }
+        for _ in 0..random.random_range(u8::from(second % 5 == 0)..3) {
+            it.write(
+                random.random_range(0..60),
+                if random.random_bool(0.3) { String::new() } else { second.to_string() },
+            );
+        }
+        it.mark(second);
+        model.insert(second, it.state.clone());
+        if second % 5 == 0 {
+            it.store().await;
+        }
+        if second % 10 == 0 && second > 40 {
+            it = Recording { state: it.state, ..Recording::open(&target).await };
+            it.keep(40).await;
+            for at in [second - 40, second - random.random_range(0..40)] {
+                assert_eq!(it.at(at * 1_000).await.unwrap(), model[&at], "{at} at {second}");
+            }
+            assert!(it.history.timeline().await.unwrap().listed.len() <= 20);
+        }
+    }
+    assert!(it.shown(300_000).await.contains("before the earliest moment"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_is_a_gap_unless_nothing_has_changed() {
+    let target = target();
+    let mut it = Recording::open(&target).await;
+    it.count([1]).await;
+    it.mark(100);
+    it.count([109, 120]).await;
+    // The follower crashes after it has stored a change without a mark.
+    it.write("k", "unmarked");
+    it.store().await;
+    let mut it = Recording::open(&target).await;
+    it.recorder.mark(Mark::new(121_000, 199_000, None));
+    it.mark(200);
+    it.store().await;
+    for (ms, value) in
+        [(50_000, "1"), (108_999, "1"), (109_000, "109"), (120_000, "120"), (200_000, "unmarked")]
+    {
+        assert_eq!(it.shown(ms).await, value);
+    }
+    for ms in [109_001, 119_999, 150_000, 199_500] {
+        assert!(it.shown(ms).await.contains("in a gap"), "{ms}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_clock_neither_reorders_nor_deletes_moments() {
+    let target = target();
+    let mut it = Recording::open(&target).await;
+    it.count([100, 104, 108, 9_000_000, 9_000_001]).await;
+    it.keep(60).await;
+    it.count([102, 106]).await;
+    it.keep(60).await;
+    assert_eq!(
+        it.history.timeline().await.unwrap().moment(None).await.unwrap().mark.ended_ms,
+        106_000
+    );
+    assert_eq!(
+        [it.shown(101_000).await, it.shown(102_000).await, it.shown(104_000).await],
+        ["100", "102", "104"]
+    );
+    assert!(it.shown(105_000).await.contains("ambiguous"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_files_of_two_followers_are_never_mixed() {
+    let target = target();
+    let mut stalled = Recording::open(&target).await;
+    stalled.count([1]).await;
+    let mut other = Recording::open(&target).await;
+    other.count([3, 4]).await;
+    stalled.write("only here", 2);
+    stalled.count([2]).await;
+    assert_eq!(other.at(4_000).await.unwrap(), other.state);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_interrupted_copy_replaces_nothing_and_is_finished_later() {
+    let target = target();
+    let mut it = Recording::open(&target).await;
+    it.write("large", "x".repeat(9 << 20));
+    it.count([1, 2]).await;
+    advance(Duration::from_secs(100)).await;
+    it.keep(10).await;
+    let whole = it.history.timeline().await.unwrap().files;
+    target.remove(&it.history.path(&whole[0].name)).await.unwrap();
+    assert!(whole[1].name.replaces().is_some());
+    for _ in 0..2 {
+        it.keep(10).await;
+        assert!(it.at(2_000).await.unwrap() == it.state);
+    }
+    assert_eq!(it.history.timeline().await.unwrap().listed, whole);
+}
+
+#[tokio::test]
+async fn followers_share_the_buckets_and_take_over_from_their_predecessors() {
+    let (target, folder) = (target(), tempfile::tempdir().unwrap());
+    let start = |machine| {
+        Claims::new(&target, "c", &Workspace::open(Some(folder.path()), machine).unwrap()).unwrap()
+    };
+    let buckets = |names: &str| {
+        names.split_whitespace().map(|it| Bucket::new(it).unwrap()).collect::<BTreeSet<_>>()
+    };
+    let (killed, other) = (start("one"), start("two"));
+    assert_eq!(killed.renew(&buckets("a b")).await.unwrap(), buckets(""));
+    assert_eq!(other.renew(&buckets("b c")).await.unwrap(), buckets("b"));
+    let restarted = start("one");
+    assert_eq!(restarted.renew(&buckets("a b c")).await.unwrap(), buckets("c"));
+    restarted.give_up().await.unwrap();
+    assert_eq!(other.renew(&buckets("b c")).await.unwrap(), buckets(""));
+    assert_eq!(target.followers("c").await.unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn properties_that_change_during_a_pause_make_it_a_gap() {
+    let target = target();
+    let mut it = Recording::open(&target).await;
+    it.count([1]).await;
+    it.recorder.set_properties(&json!({"ttl": "1h"}));
+    it.mark(100);
+    it.store().await;
+    assert!(it.shown(50_000).await.contains("in a gap"));
+}

@@ -1,0 +1,217 @@
+//! Reads files of many formats, and writes their entries into a bucket. A restore writes through it too.
+
+mod batches;
+mod check;
+mod cluster;
+pub mod csv_export;
+mod destination;
+mod form;
+pub mod formulas;
+mod json;
+mod newer;
+mod place;
+mod present;
+mod progress;
+mod reading;
+mod source;
+mod table;
+mod tally;
+mod text;
+mod write;
+mod writer;
+mod yielding;
+
+use std::path::Path;
+
+use anyhow::{bail, ensure};
+use tokio::time::Instant;
+
+pub use self::batches::MAX_BYTES as BATCH_BYTES;
+pub use self::check::Limits;
+pub use self::cluster::Cluster;
+use self::destination::Stopped;
+pub use self::destination::{Destination, WrittenBatch};
+use self::place::Place;
+pub use self::present::Replacing;
+use self::progress::{Progress, Target};
+pub use self::reading::{About, FoundEntry};
+use self::reading::{FileReading, Opened};
+pub use self::table::backslashes::Escape;
+pub use self::table::numbers::DecimalMark;
+pub use self::table::typed::ColumnTypes;
+use self::tally::Tally;
+pub use self::yielding::Yielding;
+use starling_admin::buckets::last_drop;
+use starling_admin::client::Client;
+use starling_admin::errors::WrongUsage;
+use starling_admin::note;
+use starling_admin::pages::Pages;
+use starling_admin::progress::Work;
+use starling_admin::sites::before_bulk_writes;
+use starling_admin::words::counted;
+use starling_types::{Bucket, Level};
+
+/// The input and the manner of an import.
+pub struct ImportOptions<'a> {
+    pub bucket: Bucket,
+    /// `None` for stdin.
+    pub path: Option<&'a Path>,
+    pub about: About<'a>,
+    /// How many rows at the end of a table are not data.
+    pub footer_rows: Option<usize>,
+    pub replacing: Replacing,
+    /// Ignores the progress of an interrupted import.
+    pub is_fresh: bool,
+    pub jobs: u16,
+    pub level: Option<Level>,
+}
+
+/// The entries of an import, by their outcome.
+#[derive(Default)]
+pub struct Imported {
+    /// All entries, including those of the other fields.
+    pub entries: u64,
+    /// An earlier run has written them.
+    pub earlier: u64,
+    pub expired: u64,
+    pub left_alone: u64,
+    pub in_doubt: u64,
+    tally: Tally,
+}
+
+impl Imported {
+    /// Fails if keys may be missing, or may have been written beside another value.
+    pub fn check(&self) -> anyhow::Result<()> {
+        self.tally.check_end()?;
+        check_doubt(self.in_doubt)
+    }
+}
+
+/// Imports a file. `written` gets each batch, in order.
+pub async fn import(
+    client: &Client,
+    options: ImportOptions<'_>,
+    mut written: impl FnMut(&WrittenBatch),
+) -> anyhow::Result<Imported> {
+    let ImportOptions { bucket, path, about, replacing, jobs, level, .. } = options;
+    let opened = Opened::open(path, about, options.footer_rows, &client.progress)?;
+    let Cluster { cluster_id, limits, clock, keeps_dates } = Cluster::fetch(client).await?;
+    let drop_before = last_drop(client, &bucket).await?;
+    let target =
+        Target { cluster: &cluster_id, bucket: &bucket, last_drop: drop_before, replacing, about };
+    let limits =
+        limits.needing_dates(replacing == Replacing::Older).of_bucket(client, &bucket).await?;
+    let total = opened.check(&limits)?;
+    before_bulk_writes(client, &bucket, replacing != Replacing::Everything).await?;
+    let mut progress = resume(client, path, target, options.is_fresh).await?;
+    let done = progress.done();
+    let FileReading { found, tally } = opened.read(limits)?;
+    let meter = client.progress.meter(Work::Entries(total));
+    let began = Instant::now();
+    let mut counts = Imported { earlier: done, ..Imported::default() };
+    let mut last_written = None;
+    let destination = Destination {
+        fills_batches: false,
+        client: client.clone(),
+        bucket: bucket.clone(),
+        level,
+        jobs,
+        replacing,
+        limits,
+        clock,
+        keeps_dates,
+    };
+    let writing = destination.write_all(found, done, |batch| {
+        counts.entries += batch.entries;
+        counts.expired += batch.expired;
+        counts.left_alone += batch.left_alone;
+        counts.in_doubt += batch.in_doubt;
+        last_written = batch.last;
+        written(&batch);
+        progress.keep_now_and_then(counts.entries);
+        meter.advance(batch.entries);
+        meter.describe(pace(counts.entries, done, began));
+    });
+    if let Err(stopped) = writing.await {
+        progress.keep(counts.entries);
+        let is_kept = path.is_some() && total.is_some();
+        client.progress.note(&stopped.explain(last_written, is_kept));
+        return Err(stopped.error);
+    }
+    progress.finish();
+    ensure!(
+        last_drop(client, &bucket).await? <= drop_before,
+        "{bucket} was dropped during the import, so keys and properties may be missing; import again"
+    );
+    counts.tally = tally.await.unwrap_or_default();
+    for warning in counts.tally.warnings() {
+        client.progress.note(&warning);
+    }
+    Ok(counts)
+}
+
+/// The message beside the bar. An earlier import has written `done` of the entries.
+fn pace(count: u64, done: u64, began: Instant) -> String {
+    let per_second = count.saturating_sub(done) as f64 / began.elapsed().as_secs_f64().max(0.001);
+    format!("{count} entries, {per_second:.0}/s")
+}
+
+/// Fails if it is unknown for some keys whether they were written.
+pub fn check_doubt(keys: u64) -> anyhow::Result<()> {
+    ensure!(
+        keys == 0,
+        "{}, named above, may have been written beside another value; all others are done. Check them with `starling get` \
+         when all nodes are up",
+        counted(keys, "key", "keys")
+    );
+    Ok(())
+}
+
+/// Loads the progress of an interrupted import, unless the bucket was cleared since.
+async fn resume(
+    client: &Client,
+    path: Option<&Path>,
+    target: Target<'_>,
+    is_fresh: bool,
+) -> anyhow::Result<Progress> {
+    let progress = Progress::of(path, target, is_fresh);
+    if let Some(flags) = progress.other_types() {
+        let flags = if flags.is_empty() { "no --number or --boolean" } else { flags };
+        bail!(WrongUsage(format!(
+            "the interrupted import of this file had {flags}: use the same options to continue, or --fresh to import \
+             all rows again"
+        )));
+    }
+    let done = progress.done();
+    if done == 0 || !Pages::new(client.clone(), target.bucket, None).may_have_keys().await? {
+        return Ok(Progress::of(path, target, true));
+    }
+    note!(client, " continuing after the first {done} entries; --fresh starts from the beginning");
+    Ok(progress)
+}
+
+impl Stopped {
+    /// Says which entries are certainly written, and how to continue after them.
+    fn explain(&self, last: Option<Place>, is_kept: bool) -> String {
+        let after = if self.is_within_batch { "perhaps some entries" } else { "nothing" };
+        let Some(last) = last else {
+            let part = if self.is_within_batch { "perhaps a part" } else { "nothing" };
+            return format!("{part} of the file was imported");
+        };
+        let next = match last {
+            _ if is_kept => "start the same command again to continue".into(),
+            Place::Line(line) => format!("to continue, import the lines from {} on", line + 1),
+            _ => "to continue, import the whole input again".into(),
+        };
+        format!("everything up to {last} is imported, and {after} after it; {next}")
+    }
+}
+
+/// The beginning of a text, for a message.
+fn short(text: &str) -> String {
+    let mut short: String = text.chars().take(40).collect();
+    if short.len() < text.len() {
+        short += "…";
+    }
+    short
+}

@@ -1,0 +1,193 @@
+//! Workbooks of Excel and LibreOffice.
+
+mod formatted;
+mod number_format;
+
+use std::io::{Cursor, Read};
+use std::sync::Arc;
+
+use anyhow::{Context as _, anyhow, bail};
+use bytes::Bytes;
+use calamine::{
+    Data, ExcelDateTime, Range, Reader, SheetVisible, Sheets, open_workbook_auto_from_rs,
+};
+
+use self::formatted::Formatted;
+use super::layout::Layout;
+use super::typed::{ColumnTypes, TableKind};
+use super::{Header, Row, Rows, first_of, line_of, without_column};
+use crate::place::Place;
+use crate::reading::Entries;
+use crate::source::Source;
+use starling_admin::errors::WrongUsage;
+
+/// Excel shows and saves this many digits. Further digits in the file are rounding errors.
+const DIGITS: usize = 15;
+
+/// 2^53: up to here, an `f64` represents every integer exactly.
+const MAX_EXACT: f64 = 9_007_199_254_740_992.0;
+
+const SECONDS_OF_DAY: f64 = 86_400.0;
+
+/// The sheet that is imported.
+pub(crate) struct Sheet {
+    cells: Arc<Range<Data>>,
+    layout: Arc<Layout>,
+    /// Remarks for the operator.
+    pub notes: Vec<String>,
+}
+
+impl Sheet {
+    /// Opens the named sheet, or finds the visible sheet that has the key columns.
+    ///
+    /// # Errors
+    /// No sheet has the key columns, or several do.
+    pub(crate) fn open(
+        source: &Source,
+        name: Option<&str>,
+        keys: &[String],
+        types: ColumnTypes<'_>,
+        footer_rows: Option<usize>,
+    ) -> anyhow::Result<Self> {
+        if types.decimal_mark.is_some() {
+            bail!(WrongUsage(
+                "--decimal-mark is for text files, and the file is a workbook".into()
+            ));
+        }
+        let mut bytes = Vec::new();
+        source.read()?.read_to_end(&mut bytes).context("can't read the file")?;
+        let mut workbook =
+            open_workbook_auto_from_rs(Cursor::new(Bytes::from(bytes))).map_err(|_| {
+                anyhow!("the file can't be read as a workbook: remove its password, or save the sheet as CSV")
+            })?;
+        let (mut found, mut others, mut first_rows) = (Vec::new(), Vec::new(), Vec::new());
+        for name in names(&workbook, name)? {
+            let cells = workbook.worksheet_range(&name);
+            let cells =
+                Arc::new(cells.with_context(|| format!("the sheet {name:?} can't be read"))?);
+            let first = first_of(rows(&cells));
+            match Header::find(&first, keys) {
+                Some(header) => found.push((name, cells, header)),
+                None if first.is_empty() => {}
+                None => {
+                    others.push(name);
+                    first_rows.extend(first);
+                }
+            }
+        }
+        if found.len() > 1 {
+            let names: Vec<String> = found.iter().map(|(name, ..)| format!("{name:?}")).collect();
+            let names = names.join(", ");
+            bail!(WrongUsage(format!(
+                "several sheets have such a column: name one with --sheet; there are {names}"
+            )));
+        }
+        let (name, mut cells, header) =
+            found.pop().ok_or_else(|| without_column(&first_rows, keys))?;
+        let mut layout = Layout::of(header, rows(&cells), footer_rows)?;
+        let Formatted { codes, notes } = read_formats(&mut workbook, &name, &cells, &layout)?;
+        for (position, code) in codes {
+            Arc::make_mut(&mut cells).set_value(position, Data::String(code));
+        }
+        layout.set_types(types, TableKind::Workbook, rows(&cells))?;
+        let choice = (!others.is_empty())
+            .then(|| format!("importing the sheet {name:?}; no other has such a column"));
+        let notes = choice.into_iter().chain(layout.notes().to_vec()).chain(notes).collect();
+        Ok(Self { cells, layout: Arc::new(layout), notes })
+    }
+
+    pub(crate) fn entries(&self) -> Entries {
+        self.layout.entries(rows(&self.cells))
+    }
+}
+
+fn read_formats(
+    workbook: &mut Sheets<Cursor<Bytes>>,
+    name: &str,
+    cells: &Arc<Range<Data>>,
+    layout: &Layout,
+) -> anyhow::Result<Formatted> {
+    let data = layout.data(rows(cells)).map(|row| Ok(u32::try_from(line_of(row?.place) - 1)?));
+    let data = data.collect::<anyhow::Result<Vec<_>>>()?;
+    let numbers = formatted::numbers(cells, &data, layout);
+    let Sheets::Xlsx(workbook) = workbook else { return Ok(Formatted::unknown(numbers)) };
+    let styles = workbook.worksheet_style(name);
+    let styles =
+        styles.with_context(|| format!("the formats of the sheet {name:?} can't be read"))?;
+    Ok(Formatted::of(numbers, &styles))
+}
+
+/// The sheets to look at.
+fn names(workbook: &Sheets<Cursor<Bytes>>, named: Option<&str>) -> anyhow::Result<Vec<String>> {
+    let all = workbook.sheets_metadata();
+    let Some(named) = named else {
+        let visible = all.iter().filter(|sheet| sheet.visible == SheetVisible::Visible);
+        return Ok(visible.map(|sheet| sheet.name.clone()).collect());
+    };
+    if all.iter().any(|sheet| sheet.name == named) {
+        return Ok(vec![named.to_owned()]);
+    }
+    let names: Vec<String> = all.iter().map(|sheet| format!("{:?}", sheet.name)).collect();
+    bail!(WrongUsage(format!("there is no sheet {named:?}; there are {}", names.join(", "))))
+}
+
+fn rows(cells: &Arc<Range<Data>>) -> Rows {
+    let cells = Arc::clone(cells);
+    let (height, width) = cells.get_size();
+    let first = cells.start().map_or(0, |(row, _)| u64::from(row)) + 1;
+    Box::new((0..height).map(move |at| {
+        let row = (0..width).map(|column| cells.get((at, column)).map_or_else(String::new, text));
+        Ok(Row { place: Place::Row(first + at as u64), cells: row.collect() })
+    }))
+}
+
+/// Formats a cell as a CSV export would, except that dates don't depend on the locale.
+fn text(cell: &Data) -> String {
+    match cell {
+        Data::Empty => String::new(),
+        Data::String(text) | Data::DateTimeIso(text) | Data::DurationIso(text) => text.clone(),
+        Data::Int(number) => number.to_string(),
+        Data::Float(number) => number_text(*number),
+        Data::Bool(true) => "TRUE".into(),
+        Data::Bool(false) => "FALSE".into(),
+        Data::DateTime(date) => date_text(*date),
+        Data::Error(error) => error.to_string(),
+    }
+}
+
+fn number_text(number: f64) -> String {
+    if number.fract() == 0.0 && number.abs() <= MAX_EXACT {
+        return format!("{number:.0}");
+    }
+    let rounded = format!("{number:.*e}", DIGITS - 1);
+    rounded.parse().unwrap_or(number).to_string()
+}
+
+fn date_text(date: ExcelDateTime) -> String {
+    let days = date.as_f64();
+    if date.is_duration() {
+        let seconds = (days * SECONDS_OF_DAY).round() as i64;
+        let sign = if seconds < 0 { "-" } else { "" };
+        let seconds = seconds.abs();
+        let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);
+        return format!("{sign}{hours}:{minutes:02}:{:02}", seconds % 60);
+    }
+    if days < 0.0 {
+        // Excel has no dates before 1900.
+        return number_text(days);
+    }
+    let (year, month, day, hour, minute, second, ms) = date.to_ymd_hms_milli();
+    let mut time = format!("{hour:02}:{minute:02}:{second:02}");
+    if ms > 0 {
+        time += &format!(".{ms:03}");
+    }
+    let date = format!("{year:04}-{month:02}-{day:02}");
+    match (days < 1.0, time == "00:00:00") {
+        (true, _) => time,
+        (false, true) => date,
+        (false, false) => format!("{date}T{time}"),
+    }
+}
+
+#[cfg(test)]
+mod tests;
