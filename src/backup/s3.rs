@@ -257,7 +257,7 @@ impl HttpService for TypedRefusals {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let response = self.0.execute(request).await?;
         let status = response.status();
-        if matches!(status.as_u16(), ..400 | 401 | 403 | 404) {
+        if matches!(status.as_u16(), 0..=399 | 401 | 403 | 404) {
             return Ok(response);
         }
         let body = String::from_utf8_lossy(&response.into_body().bytes().await?).into_owned();

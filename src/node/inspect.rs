@@ -19,6 +19,11 @@ use starling_storage::schema::{parse_noted_key, parse_record_key, parse_tree_key
 use starling_types::{Bucket, KeyPath, NodeId, VnodeId};
 
 impl Node {
+    /// The time by which values expire, in ms since 1970.
+    pub fn expiry_time_ms(&self) -> u64 {
+        self.runtime.shared_ms()
+    }
+
     /// A key's vnode and replicas.
     pub fn place_of(&self, path: &KeyPath) -> Option<(VnodeId, Vec<NodeId>)> {
         let set = self.layout.get()?.replica_set(path);

@@ -185,12 +185,16 @@ impl Write {
     pub(super) fn expires_ms(
         &self,
         now_ms: u64,
+        tie_ms: u64,
         of_bucket: Option<Ttl>,
         replaced: impl Iterator<Item = VersionHead>,
     ) -> u64 {
         match self.mutation.content {
             Content::Tombstone => 0,
-            Content::Value(_) => self.lifespan.end_ms(now_ms, of_bucket, replaced),
+            Content::Value(_) => {
+                let of_bucket = of_bucket.map(|ttl| ttl.prolonged(tie_ms));
+                self.lifespan.prolonged(tie_ms).end_ms(now_ms, of_bucket, replaced)
+            }
         }
     }
 }

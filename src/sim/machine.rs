@@ -12,7 +12,7 @@ use super::disk::{BatchWitness, DiskFaults, Ending, SimDisk};
 use super::history::History;
 use super::trace::Trace;
 use starling_config::Settings;
-use starling_node::operation::{Service, SiteTransport};
+use starling_node::operation::SiteTransport;
 use starling_node::{
     Clock, Instruments, Node, Phase, PlantedBug, Process, Randomness, Seams, StartError,
 };
@@ -259,10 +259,10 @@ impl Machine {
         self.state.lock().running.clone()
     }
 
-    /// The wall time that the node goes by, in ms since 1970. The other nodes may have outvoted its clock.
+    /// The time by which values expire on the node, in ms since 1970. The other nodes may have outvoted its clock.
     pub fn time_ms(&self) -> u64 {
         let node = self.running().and_then(|running| running.node());
-        node.map_or_else(|| self.clock.wall_ms(), |node| node.wall_ms())
+        node.map_or_else(|| self.clock.wall_ms(), |node| node.expiry_time_ms())
     }
 
     /// The reason, if the machine is permanently out of service.

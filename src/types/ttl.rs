@@ -71,6 +71,12 @@ impl Ttl {
     pub const fn ms(self) -> u64 {
         self.count * self.unit.ms()
     }
+
+    /// The result may exceed the maximum, so it must be neither stored nor sent.
+    #[must_use]
+    pub const fn prolonged(self, by_ms: u64) -> Self {
+        Self { count: self.ms().saturating_add(by_ms), unit: Unit::Milliseconds }
+    }
 }
 
 impl FromStr for Ttl {
@@ -141,6 +147,15 @@ impl Lifespan {
         // The wrapping subtraction makes 0 (never) the latest expiry.
         let kept = (self == Self::Kept).then(|| live.max_by_key(|ms| ms.wrapping_sub(1)));
         kept.flatten().unwrap_or_else(|| self.first_end_ms(now_ms, of_bucket))
+    }
+
+    /// See [`Ttl::prolonged`].
+    #[must_use]
+    pub const fn prolonged(self, by_ms: u64) -> Self {
+        match self {
+            Self::Limited(ttl) => Self::Limited(ttl.prolonged(by_ms)),
+            other => other,
+        }
     }
 
     /// Like `end_ms`, for a value that replaces no version.

@@ -35,7 +35,7 @@ impl Access {
         };
         let caller = Caller { id, entry: Arc::clone(entry), by_certificate };
         match entry.expires_ms {
-            Some(expires_ms) if entry.is_expired(self.runtime.clock.wall_ms()) => {
+            Some(expires_ms) if entry.is_expired(self.runtime.agreed_ms()) => {
                 Err(CallerError::Expired(id, rfc3339(expires_ms)))
             }
             _ => Ok(caller),

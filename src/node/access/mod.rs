@@ -78,7 +78,7 @@ impl Access {
             grant: new.grant,
             expires_ms: new.expires_ms,
             certificate: new.certificate,
-            created_ms: self.runtime.clock.wall_ms(),
+            created_ms: self.runtime.agreed_ms(),
         };
         let added = self.decide("tokens can be made", |features| {
             let level = features.level();
@@ -132,7 +132,7 @@ impl Access {
 
     /// Revokes a token on every live node. If it is a node's own token, that node creates a new one.
     pub async fn revoke_token(self: &Arc<Self>, id: TokenId) -> Result<(), TopologyError> {
-        let now_ms = self.runtime.clock.wall_ms();
+        let now_ms = self.runtime.agreed_ms();
         let is_there = self.layout.serving()?.state.features.tokens().get(id).is_some();
         let revoked = self.decide("tokens can be revoked", |features| {
             features.change_tokens(|tokens| match tokens.revoke(id, now_ms) {
@@ -216,7 +216,7 @@ impl OwnToken {
             token = file.renew().await.map_err(|error| error.to_string())?;
             tracing::warn!(id = %token.id, "this node has a new admin-token");
         }
-        let (node, now_ms) = (&runtime.settings.id, runtime.clock.wall_ms());
+        let (node, now_ms) = (&runtime.settings.id, runtime.agreed_ms());
         let added = self.access.decide("a node can have a token", |features| {
             features.change_tokens(|tokens| {
                 tokens.set_admin(node, token, now_ms);

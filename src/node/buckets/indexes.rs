@@ -113,7 +113,7 @@ impl Buckets {
         };
         let subject =
             postcard::to_stdvec(&(0_u8, bucket, &range)).expect("plain data always encodes");
-        let (key, now_ms) = (self.layout.token_key_of(layout), self.runtime.clock.wall_ms());
+        let (key, now_ms) = (self.layout.token_key_of(layout), self.runtime.agreed_ms());
         if let Some(cursor) = &list.cursor
             && let Some(last) =
                 Cursor::open_for(cursor, &subject, (key, state.cluster), now_ms)?.bound

@@ -69,7 +69,7 @@ impl Transitions {
         change: &Change,
         only_at: Option<Epoch>,
     ) -> Result<Arc<ClusterState>, ProposeError> {
-        let (admins, now_ms) = (self.admins_of(change).await, self.runtime.clock.wall_ms());
+        let (admins, now_ms) = (self.admins_of(change).await, self.runtime.agreed_ms());
         self.register
             .propose(|state| {
                 if only_at.is_some_and(|epoch| epoch != state.epoch) {

@@ -124,7 +124,7 @@ impl Topology {
         if self.layout.serving()?.state.features.level() < DROPS_SINCE {
             return Err(TopologyError::LevelTooLow("the cluster knows its last backup".into()));
         }
-        let now_ms = self.runtime.clock.wall_ms();
+        let now_ms = self.runtime.agreed_ms();
         self.register
             .edit(|features| {
                 features.note_backup(now_ms);

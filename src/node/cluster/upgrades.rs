@@ -436,7 +436,7 @@ impl Upgrades {
             ReportedSupport::Old | ReportedSupport::Nothing => None,
         };
         let admins: BTreeMap<NodeId, AdminToken> = reported.iter().filter_map(admin).collect();
-        let (at, now_ms) = (layout.stamp, self.runtime.clock.wall_ms());
+        let (at, now_ms) = (layout.stamp, self.runtime.agreed_ms());
         let proposed = self.register.propose(|state| {
             // Another node may have joined since the promises were collected.
             if state.stamp() != at {

@@ -212,7 +212,11 @@ impl MemberDriver {
 
     fn propose(&mut self, proposals: Vec<(Work, Proposer)>) {
         let (layout, time_ms) = (self.exact.layout.get(), self.exact.runtime.shared_ms());
-        let encode = |work| {
+        let tie_ms = self.exact.runtime.tie_ms();
+        let encode = |mut work| {
+            if let Work::Transaction(transaction) = &mut work {
+                transaction.terms.tie_ms = tie_ms;
+            }
             let command = postcard::to_stdvec(&LogCommand { time_ms, work });
             Bytes::from(command.expect("plain data always encodes"))
         };

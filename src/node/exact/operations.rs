@@ -188,7 +188,7 @@ impl Exact {
 
     /// A page of a bucket's keys, in key order, from one snapshot.
     pub async fn list(&self, list: List) -> Result<ListAnswer, ListError> {
-        let (selection, now_ms) = (&list.selection, self.runtime.clock.wall_ms());
+        let (selection, now_ms) = (&list.selection, self.runtime.agreed_ms());
         let mut call = self.begin(&selection.bucket, &list.terms, true)?;
         let layout = Arc::clone(&call.layout);
         let key = &self.layout.cursor_key_of(&layout, &selection.bucket);
@@ -492,7 +492,8 @@ impl BucketCall<'_> {
         let _rows = self.room_for_rows(&operations).await?;
         let (open, ttl) =
             (self.exact.open_request(self.group), self.exact.layout.ttl_of(self.bucket));
-        let terms = TransactionTerms { ttl, level: self.layout.state.features.level(), account };
+        let terms =
+            TransactionTerms { ttl, level: self.layout.state.features.level(), account, tie_ms: 0 };
         let transaction = Transaction { request: open.number, intent, terms, operations };
         match self.ask(&ExactAsk::Transact(transaction)).await? {
             ExactAnswer::Ended(outcome) => Ok(outcome),

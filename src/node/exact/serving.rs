@@ -112,7 +112,7 @@ impl Exact {
         query: &ExactQuery,
         terms: &CallOptions,
     ) -> Option<ExactAnswer> {
-        let now_ms = self.runtime.reached_ms();
+        let now_ms = self.runtime.shared_ms();
         let is_trusted = self.runtime.instruments.has(PlantedBug::LeaderReadsAlone)
             && member.view.borrow().leader == Some(member.id);
         loop {

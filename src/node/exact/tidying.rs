@@ -58,7 +58,7 @@ impl Exact {
             let leads = leader == Some(member.id);
             let mut surplus = head.named.saturating_sub(MAX_NAMED);
             let now_ms =
-                self.runtime.reached_ms().saturating_sub(if leads { 0 } else { OVERDUE_MS });
+                self.runtime.shared_ms().saturating_sub(if leads { 0 } else { OVERDUE_MS });
             if member.tidy_at_ms.load(Ordering::Relaxed) > now_ms && (surplus == 0 || !leads) {
                 return None;
             }

@@ -142,7 +142,7 @@ impl Repair {
         }
         let patience_ms = turn.as_millis() as u64 * u64::from(rank.0);
         let due_ms =
-            self.runtime.shared_ms().saturating_sub(grace.as_millis() as u64 + patience_ms);
+            self.runtime.cautious_ms().saturating_sub(grace.as_millis() as u64 + patience_ms);
         let mut cursor = self.disk.store.cursor(Space::Deletes, dated_until(vnode, due_ms));
         while *self.runtime.phase.borrow() == Phase::Serving
             && let Some(entries) =
@@ -212,9 +212,9 @@ impl Repair {
     }
 
     /// The time since a date, by the more cautious of two clocks. Local time does not count a forward jump of the wall
-    /// clock, and the shared time follows a jump back.
+    /// clock, and the other one follows a jump back.
     fn time_since_ms(&self, date_ms: u64) -> u64 {
-        self.runtime.time().age_ms(date_ms).min(self.runtime.shared_ms().saturating_sub(date_ms))
+        self.runtime.time().age_ms(date_ms).min(self.runtime.cautious_ms().saturating_sub(date_ms))
     }
 
     /// Whether this replica may destroy expired values by its clock. Replicas check each other's clocks. A sole one
@@ -275,7 +275,7 @@ impl Repair {
     pub(super) async fn allows_freeing(&self, place: &Place, [before, after]: &[u64; 2]) -> bool {
         let Some(outline) = self.replica.outline(place).await else { return false };
         let record = outline.record;
-        let has_expired = record.last_expiry_ms().is_none_or(|it| it <= self.runtime.shared_ms())
+        let has_expired = record.last_expiry_ms().is_none_or(|it| it <= self.runtime.cautious_ms())
             || self.runtime.instruments.has(PlantedBug::FreedByOneSite);
         before != after
             && [before, after].contains(&&record.digest())

@@ -305,7 +305,7 @@ impl Repair {
             TreeEntry::Husk(_) if digests.contains(&Record::absent().digest()) => true,
             // Don't confirm a value that has not expired here. The other site's clock may be ahead, and that site's
             // husk would remove the value early. Only the bytes of expired values may go before the purge is due.
-            TreeEntry::Dated(_, dates) if dates.from_ms > self.runtime.shared_ms() => {
+            TreeEntry::Dated(_, dates) if dates.from_ms > self.runtime.cautious_ms() => {
                 self.allows_freeing(place, digests).await
             }
             TreeEntry::Live(digest)
@@ -329,7 +329,7 @@ impl Repair {
         let grace_ms = self.layout.grace_ms(&place.path.bucket);
         // Check the grace period by the shared time as well as by local time. Local time starts from the wall clock at
         // startup, which may have been wrong.
-        let is_due = self.runtime.shared_ms().saturating_sub(from_ms) >= grace_ms;
+        let is_due = self.runtime.cautious_ms().saturating_sub(from_ms) >= grace_ms;
         let age_ms = self.runtime.time().age_ms(deleted.since_ms.max(from_ms));
         deleted.digest == digest && is_due && age_ms >= grace_ms
     }

@@ -214,10 +214,10 @@ impl Runtime {
     }
 
     /// The time that nodes exchange and by which values expire, in ms since 1970: the later of the agreed wall time
-    /// and the latest stamp seen.
+    /// and the latest stamp seen. If the clocks are tied, it is the time of the earlier side.
     pub fn shared_ms(&self) -> u64 {
-        let hlc = self.hlc.lock();
-        hlc.now_ms(self.agreed_ms())
+        let now_ms = self.hlc.lock().now_ms(self.agreed_ms());
+        self.peer_clocks.reached_ms(now_ms, self.clock.steady())
     }
 
     /// Adopts the time that a peer has sent with a read. Returns the drift instead if that time is too far ahead.

@@ -63,6 +63,19 @@ impl Readings {
         }
     }
 
+    /// The distance between the two medians of an even number of clocks, if it is large.
+    fn tie_ms(&self, own_ms: i64) -> u64 {
+        let sorted = &self.sorted_ms;
+        if sorted.len().is_multiple_of(2) {
+            return 0;
+        }
+        let middle = sorted.len() / 2;
+        let below_ms = middle.checked_sub(1).map_or(i64::MIN, |at| sorted[at]);
+        let above_ms = sorted.get(middle + 1).copied().unwrap_or(i64::MAX);
+        let tie_ms = own_ms.clamp(below_ms, above_ms).abs_diff(sorted[middle]);
+        if tie_ms > TOLERANCE_MS.unsigned_abs() { tie_ms } else { 0 }
+    }
+
     /// The latest offset that enough peers have reached to be a majority with this node.
     fn reached(&self) -> Option<i64> {
         self.sorted_ms.get(self.sorted_ms.len() + 1 - self.majority()).copied()
@@ -109,7 +122,7 @@ impl PeerClocks {
     }
 
     /// `now_ms`, or an earlier time if most clocks are still far from it.
-    fn reached_ms(&self, now_ms: u64, steady: Duration) -> u64 {
+    pub(super) fn reached_ms(&self, now_ms: u64, steady: Duration) -> u64 {
         match self.0.lock().reached() {
             Some(reached_ms) if offset_ms(now_ms, steady) > reached_ms + TOLERANCE_MS => {
                 time_ms(reached_ms, steady)
@@ -138,10 +151,16 @@ impl Runtime {
         self.peer_clocks.outvoting_ms(self.clock.wall_ms(), self.clock.steady()).is_some()
     }
 
-    /// The time by which this node may remove values alone. Unlike [`Runtime::shared_ms`], it takes the earlier side of
-    /// a tie.
-    pub fn reached_ms(&self) -> u64 {
-        self.peer_clocks.reached_ms(self.shared_ms(), self.clock.steady())
+    /// How far the later side of a tie is ahead of [`Runtime::shared_ms`]; 0 without a tie. A new value lives this much
+    /// longer, so that it expires early by neither side's clock.
+    pub fn tie_ms(&self) -> u64 {
+        let steady = self.clock.steady();
+        self.peer_clocks.0.lock().tie_ms(offset_ms(self.clock.wall_ms(), steady))
+    }
+
+    /// The time by which this replica lets values be destroyed. Its own clock counts even if it is outvoted.
+    pub fn cautious_ms(&self) -> u64 {
+        self.shared_ms().min(self.clock.wall_ms())
     }
 }
 
@@ -172,6 +191,8 @@ mod tests {
             let nearest = own.clamp(*medians.start(), *medians.end());
             let outvoting = clocks.outvoting_ms(own * HOUR_MS, STEADY);
             prop_assert_eq!(outvoting, (nearest != own).then_some(nearest * HOUR_MS));
+            let tie_ms = clocks.0.lock().tie_ms(offset_ms(own * HOUR_MS, STEADY));
+            prop_assert_eq!(tie_ms, (medians.end() - medians.start()) * HOUR_MS);
             let reached_ms = clocks.reached_ms(own * HOUR_MS, STEADY);
             prop_assert_eq!(reached_ms, own.min(*medians.start()) * HOUR_MS);
         }

@@ -438,7 +438,7 @@ impl Service for Arc<Node> {
         node: NodeId,
         key: [u8; 32],
     ) -> BoxFuture<'_, Result<u64, TopologyError>> {
-        let now_ms = self.runtime.clock.wall_ms();
+        let now_ms = self.runtime.agreed_ms();
         Box::pin(self.access.invite(id, (node, key), now_ms))
     }
 
@@ -447,7 +447,7 @@ impl Service for Arc<Node> {
     }
 
     fn redeem(&self, id: InvitationId, key: [u8; 32]) -> BoxFuture<'_, Result<(), TopologyError>> {
-        Box::pin(self.access.redeem(id, key, self.runtime.clock.wall_ms()))
+        Box::pin(self.access.redeem(id, key, self.runtime.agreed_ms()))
     }
 
     fn revoked(&self) -> Result<BTreeMap<Serial, u64>, OperationError> {
@@ -459,7 +459,7 @@ impl Service for Arc<Node> {
         serial: Serial,
         until_ms: Option<u64>,
     ) -> BoxFuture<'_, Result<(), TopologyError>> {
-        let now_ms = self.runtime.clock.wall_ms();
+        let now_ms = self.runtime.agreed_ms();
         Box::pin(async move { self.access.revoke_certificate(&serial, until_ms, now_ms).await })
     }
 

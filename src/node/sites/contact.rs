@@ -42,7 +42,7 @@ impl Sharing {
         ask: ReplicationAsk,
     ) -> Result<ReplicationResponse, SiteFailure> {
         let (clock, links) = (&self.parts.runtime.clock, &self.links);
-        let (sent_ms, sent_at) = (clock.wall_ms(), clock.steady());
+        let (sent_ms, sent_at) = (self.parts.runtime.agreed_ms(), clock.steady());
         let is_fetch = matches!(ask, ReplicationAsk::Records { .. });
         let outcome = links.ask(layout, site, &id.bucket, ask).await;
         let response = match &outcome {
@@ -70,7 +70,8 @@ impl Sharing {
                 link.rejoined_era = link.rejoined_era.max(layout.state.features.site_history().era);
             }
             link.is_named = Some(response.sites.contains(&HexClusterId(layout.state.cluster)));
-            link.clock_ahead_ms = response.now_ms.map(|ms| ahead_ms(ms, sent_ms, clock.wall_ms()));
+            link.clock_ahead_ms =
+                response.now_ms.map(|ms| ahead_ms(ms, sent_ms, self.parts.runtime.agreed_ms()));
             // If the other site has ended the sharing, its last report still says which writes it has.
             if let Some(pull) = &response.pull {
                 let (before, taken) = (link.reverse.take(), clock.steady().saturating_sub(sent_at));

@@ -249,7 +249,7 @@ impl Sharing {
     /// sites. `None` if it may have lost records since.
     pub(super) fn caught_up_ms(&self, layout: &Layout, id: &PullId, era: u64) -> Option<u64> {
         self.proved_note(id).behind_ms?;
-        let (notes, now_ms) = (&self.links.notes, self.parts.runtime.clock.wall_ms());
+        let (notes, now_ms) = (&self.links.notes, self.parts.runtime.agreed_ms());
         // A clock may have been wrong then, or may have jumped since. So date each catch-up in both ways.
         let dates = self.links.pulls_of(layout, &id.bucket).into_iter().flat_map(|pull| {
             let by_age = notes.get(&pull.id).behind_ms.map(|ms| now_ms.saturating_sub(ms));
@@ -264,14 +264,15 @@ impl Sharing {
         pull: &Pull<'_>,
         ask: ReplicationAsk,
     ) -> Result<ReplicationResponse, PullTrouble> {
-        let (clock, Pull { id, name, site }) = (&self.parts.runtime.clock, pull);
+        let Pull { id, name, site } = pull;
         let waits =
             |why: String| PullTrouble::Failing(format!("the rejoin waits for {name}: {why}"));
-        let sent_ms = clock.wall_ms();
+        let sent_ms = self.parts.runtime.agreed_ms();
         let asked = self.links.ask_for_check(layout, site, &id.bucket, ask).await;
         let response = asked.map_err(|failure| waits(failure.to_string()))?;
-        let apart_ms =
-            response.now_ms.map_or(0, |ms| ahead_ms(ms, sent_ms, clock.wall_ms()).unsigned_abs());
+        let apart_ms = response
+            .now_ms
+            .map_or(0, |ms| ahead_ms(ms, sent_ms, self.parts.runtime.agreed_ms()).unsigned_abs());
         if apart_ms > CLOCKS_MAY_DIFFER_MS.max(self.parts.layout.grace_ms(&id.bucket) / 4) {
             return Err(waits(format!(
                 "the clocks of the two sites differ by {} s; correct them",

@@ -83,7 +83,7 @@ impl Sharing {
                 response.held = self.held(&layout, &bucket, keys).await
             }
         }
-        response.now_ms = Some(self.parts.runtime.clock.wall_ms());
+        response.now_ms = Some(self.parts.runtime.agreed_ms());
         Ok(response)
     }
 

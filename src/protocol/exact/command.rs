@@ -13,7 +13,8 @@ use crate::document::{Counters, DocumentError};
 use crate::index::DeclaredIndex;
 use crate::operation::{Condition, EtagSet, Seen};
 use starling_types::{
-    ACCOUNTS_SINCE, ActorId, FeatureLevel, GroupId, HlcStamp, IndexName, Key, Lifespan, Ttl,
+    ACCOUNTS_SINCE, ActorId, CLOCK_VOTES_SINCE, FeatureLevel, GroupId, HlcStamp, IndexName, Key,
+    Lifespan, Ttl,
 };
 
 /// The most value bytes that one transaction's reads and edits may load. The values read are also stored in the
@@ -71,6 +72,8 @@ pub struct TransactionTerms {
     pub level: FeatureLevel,
     /// The account that pays for the receipt, if the client's token has a prefix. Since feature level 4.
     pub account: Option<ReceiptAccount>,
+    /// New values live this much longer, because the clocks that the leader knows are tied. Since feature level 5.
+    pub tie_ms: u64,
 }
 
 /// The hash of a token's key prefix.
@@ -90,13 +93,17 @@ enum WrittenTerms {
     NoTtl,
     Ttl(Ttl),
     WithLevel(Option<Ttl>, FeatureLevel, Option<ReceiptAccount>),
+    WithTie(Option<Ttl>, FeatureLevel, Option<ReceiptAccount>, u64),
 }
 
 impl From<TransactionTerms> for WrittenTerms {
-    fn from(TransactionTerms { ttl, level, account }: TransactionTerms) -> Self {
-        match level >= ACCOUNTS_SINCE {
-            true => Self::WithLevel(ttl, level, account),
-            false => ttl.map_or(Self::NoTtl, Self::Ttl),
+    fn from(TransactionTerms { ttl, level, account, tie_ms }: TransactionTerms) -> Self {
+        if tie_ms > 0 && level >= CLOCK_VOTES_SINCE {
+            Self::WithTie(ttl, level, account, tie_ms)
+        } else if level >= ACCOUNTS_SINCE {
+            Self::WithLevel(ttl, level, account)
+        } else {
+            ttl.map_or(Self::NoTtl, Self::Ttl)
         }
     }
 }
@@ -106,7 +113,10 @@ impl From<WrittenTerms> for TransactionTerms {
         match written {
             WrittenTerms::NoTtl => Self::default(),
             WrittenTerms::Ttl(ttl) => Self { ttl: Some(ttl), ..Self::default() },
-            WrittenTerms::WithLevel(ttl, level, account) => Self { ttl, level, account },
+            WrittenTerms::WithLevel(ttl, level, account) => Self { ttl, level, account, tie_ms: 0 },
+            WrittenTerms::WithTie(ttl, level, account, tie_ms) => {
+                Self { ttl, level, account, tie_ms }
+            }
         }
     }
 }
@@ -329,7 +339,7 @@ mod tests {
     fn terms_below_feature_level_4_have_the_bytes_of_release_0_4_0() {
         for ttl in [None, "1h".parse::<Ttl>().ok()] {
             let account = Some(ReceiptAccount(7));
-            let old = TransactionTerms { ttl, level: FeatureLevel::new(3), account };
+            let old = TransactionTerms { ttl, level: FeatureLevel::new(3), account, tie_ms: 0 };
             assert_eq!(postcard::to_stdvec(&old), postcard::to_stdvec(&ttl));
             let new = TransactionTerms { level: ACCOUNTS_SINCE, ..old };
             assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&new).expect("encodes")), Ok(new));

@@ -161,7 +161,7 @@ impl Coordinator {
         let mut at = Some(Position { partition: partitions.start, bound: None });
         let cursor_key = self.layout.cursor_key_of(&layout, &selection.bucket);
         if let Some(cursor) = &list.cursor {
-            let (key, now_ms) = (&cursor_key, self.runtime.clock.wall_ms());
+            let (key, now_ms) = (&cursor_key, self.runtime.agreed_ms());
             let Cursor { partition, bound, .. } = Cursor::open(
                 cursor,
                 (selection, separator.as_ref()),
@@ -200,7 +200,7 @@ impl Coordinator {
     fn end_page(&self, paging: Paging<'_>) -> Result<ListAnswer, OperationError> {
         let layout = self.layout.coordinating()?;
         let (key, state) = (&paging.cursor_key, &layout.state);
-        let made_ms = self.runtime.clock.wall_ms();
+        let made_ms = self.runtime.agreed_ms();
         let seal = |Position { partition, bound }| {
             let partition = PartitionId::new(partition);
             let of = (&paging.list.selection, paging.separator.as_ref());

@@ -150,7 +150,10 @@ impl WriteEdit<'_> {
             actor =
                 ActorId::new(xxhash_rust::xxh3::xxh3_64(runtime.settings.id.as_str().as_bytes()));
         }
-        let ttl = coordinator.layout.ttl_of(&self.pending().path().bucket);
+        let ttl = coordinator
+            .layout
+            .ttl_of(&self.pending().path().bucket)
+            .map(|ttl| ttl.prolonged(self.tie_ms));
         let writer =
             DocumentWriter { actor, new_slot: runtime.random.u64(), now_ms: self.now_ms, ttl };
         let new = self.draft(here, writer).map_err(|error| MintError::Exit(error.into()))?;
@@ -165,7 +168,7 @@ impl WriteEdit<'_> {
             let parsed = DocumentWrite::parse_by(
                 self.kind_of(write),
                 &write.mutation.content,
-                write.lifespan,
+                write.lifespan.prolonged(self.tie_ms),
                 rules,
             )?;
             Ok(parsed.named(write.intent, write.sender))

@@ -158,7 +158,8 @@ impl WriteBundle {
         let mut record = Record::absent();
         let actor = ActorId::new(runtime.random.u64());
         let ttl = coordinator.layout.ttl_of(&path.bucket);
-        let expires_ms = write.expires_ms(runtime.shared_ms(), ttl, std::iter::empty());
+        let expires_ms =
+            write.expires_ms(runtime.shared_ms(), runtime.tie_ms(), ttl, std::iter::empty());
         let (content, intent) = (write.mutation.content.clone(), write.intent);
         let new = New { expires_ms, intent, ..New::from(content) };
         let dot = record.update(&seen, new, runtime.next_stamp(None), actor, 0);

@@ -55,6 +55,8 @@ pub(super) struct WriteEdit<'a> {
     pub writes: &'a [PendingWrite],
     /// The time for expiry checks of values and receipts, in ms since 1970.
     pub now_ms: u64,
+    /// See [`crate::runtime::Runtime::tie_ms`].
+    pub tie_ms: u64,
     pub reserved: &'a mut Reserved,
 }
 
@@ -197,10 +199,11 @@ impl WriteBundle {
                 share.begin();
             }
             let now_ms = coordinator.runtime.shared_ms();
+            let tie_ms = coordinator.runtime.tie_ms();
             let edits =
                 self.writes.chunks(together).zip(&mut *reserved).map(|(writes, reserved)| {
                     let place = Place::new(writes[0].set.vnode, writes[0].path().clone());
-                    (place, WriteEdit { bundle: self, writes, now_ms, reserved })
+                    (place, WriteEdit { bundle: self, writes, now_ms, tie_ms, reserved })
                 });
             let edits: Vec<(Place, WriteEdit<'_>)> = edits.collect();
             let (changed, committing) = coordinator.replica.change_all(edits, &terms).await;
@@ -550,7 +553,7 @@ impl<'a> WriteEdit<'a> {
         let known = (write.lifespan == Lifespan::Kept).then(|| self.known(here));
         let replaced = known.iter().flat_map(Summary::heads).filter(|head| seen.contains(head.dot));
         let ttl = self.bundle.coordinator.layout.ttl_of(&write.mutation.path.bucket);
-        write.expires_ms(self.now_ms, ttl, replaced)
+        write.expires_ms(self.now_ms, self.tie_ms, ttl, replaced)
     }
 
     /// Checks the conditions against the read before the write, and against the versions that have arrived here since.

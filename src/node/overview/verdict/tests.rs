@@ -203,8 +203,17 @@ fn the_advice_for_a_full_disk_says_what_expired_values_wait_for() {
 
     let sites = vec![SiteName::new("nyc").expect("valid")];
     let shared = ExpiredBytes { sites, may_hurry: false, ..cache.clone() };
-    let text = advice(Facts { down: down([2]), ..full }, &shared);
-    for part in ["after gc_grace", "waits for node-2", "all nodes at nyc", "here and at nyc"] {
+    let text = advice(
+        Facts { down: down([2]), wrong_clocks: vec![(ids([1]).remove(0), -60_000)], ..full },
+        &shared,
+    );
+    for part in [
+        "clock of node-1.",
+        "after gc_grace",
+        "waits for node-2",
+        "all nodes at nyc",
+        "here and at nyc",
+    ] {
         assert!(text.contains(part), "{text}");
     }
     let text = advice(Facts { failing: ids([3]), ..well(3) }, &cache);

@@ -49,6 +49,14 @@ pub fn name_expired(finding: Finding, facts: &Facts) -> Finding {
     if !down.is_empty() {
         text += &format!(" That waits for {}, which {} down.", list(&down, "and"), are(down.len()));
     }
+    let behind = facts.wrong_clocks.iter().filter(|(_, ahead_ms)| *ahead_ms < 0);
+    let behind = Vec::from_iter(behind.map(|(node, _)| node));
+    if !behind.is_empty() {
+        text += &format!(
+            " A clock that is behind delays that: correct the clock of {}.",
+            list(&behind, "and")
+        );
+    }
     let mut everywhere = String::new();
     if !sites.is_empty() {
         let sites = list(sites, "and");

@@ -122,7 +122,8 @@ impl<'a> Draft<'a> {
         self.revision += 1;
         let expires_ms = match lifespan {
             Lifespan::Kept if before.is_live() => before.expires_ms,
-            lifespan => lifespan.first_end_ms(self.time_ms, self.terms.ttl),
+            lifespan => lifespan
+                .first_end_ms(self.time_ms.saturating_add(self.terms.tie_ms), self.terms.ttl),
         };
         let head = KeyHead {
             revision: self.revision,
