@@ -15,7 +15,8 @@ PARTS = {
     "starling_protocol": ("the protocols", 5),
     "starling_node": ("the node", 16),
     "starling_server": ("the server", 9),
-    "starling_cli": ("the commands", 13),
+    "starling_backup": ("the backups", 4),
+    "starling_cli": ("the commands", 7),
 }
 # About this many other crates and build scripts share the rest of the time.
 SMALL_PARTS = 380

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each crate, and the crates of the server that its manifest may name.
-const LAYERS: [(&str, &str); 18] = [
+const LAYERS: [(&str, &str); 21] = [
     ("types", ""),
     ("checkers", ""),
     ("tls", "types"),
@@ -22,7 +22,10 @@ const LAYERS: [(&str, &str); 18] = [
     ("server", "types tls protocol storage rocks peer api config telemetry node http"),
     ("load", "types tls"),
     ("verify", "checkers"),
-    ("cli", "types tls api config telemetry server load verify client"),
+    ("admin", "types tls api client"),
+    ("import", "types api client admin"),
+    ("backup", "types tls api telemetry server client admin import"),
+    ("cli", "types tls api config telemetry server load verify client admin import backup"),
 ];
 
 /// Dependencies that `protocol` must not have.
@@ -161,6 +164,16 @@ fn crates_use_only_those_below() {
         for used in dependencies.iter().filter_map(|used| used.strip_prefix("starling-")) {
             assert!(allowed.split(' ').any(|below| below == used), "{name} uses {used}");
         }
+    }
+}
+
+#[test]
+fn only_the_commands_parse_arguments_and_draw_bars() {
+    for name in ["admin", "import", "backup"] {
+        assert!(
+            !dependencies(name).iter().any(|used| used == "clap" || used == "indicatif"),
+            "{name}"
+        );
     }
 }
 

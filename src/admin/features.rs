@@ -1,11 +1,20 @@
 //! Explains that a cluster is too old for a feature. The old nodes' own errors mention only an unknown field or path.
 
 use anyhow::bail;
+use serde::Deserialize;
 
 use crate::client::Client;
 use crate::errors::Unanswered;
-use starling_api::cluster::ClusterView;
+
 use starling_types::{FeatureLevel, INDEXES_SINCE, LIMITS_SINCE, SITES_SINCE};
+
+/// Some fields of `GET /v1/cluster`, for callers that must not fail on the others.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct ClusterCounters {
+    pub feature_level: u8,
+    pub finished_drops: u64,
+}
 
 /// A feature of release 0.4.0.
 pub struct NewFeature {
@@ -21,7 +30,7 @@ pub static ISOLATION: NewFeature = NewFeature { name: "isolated tokens", since: 
 impl NewFeature {
     /// Fails if the cluster is known to be too old.
     pub async fn require(&self, client: &Client) -> anyhow::Result<()> {
-        match client.get::<ClusterView>("/v1/cluster").await {
+        match client.get::<ClusterCounters>("/v1/cluster").await {
             Ok(cluster) if cluster.feature_level < self.since.get() => {
                 bail!(
                     "this cluster can't have {} yet. Upgrade all nodes to release 0.4.0 or later, and finish the upgrade; \

@@ -1,6 +1,8 @@
 //! A client for the tools that administer a cluster: requests with failover and retries, typed errors, and the waits that
 //! several tools share. It prints nothing, and reports through [`progress`].
 
+#![warn(clippy::print_stderr, clippy::print_stdout)]
+
 pub mod access;
 pub mod buckets;
 pub mod client;

@@ -5,6 +5,8 @@
 //! reads a backup's keys. `members` calls the nodes. `history` defines and reads the history of buckets. The other files
 //! are the operations and their steps.
 
+#![warn(clippy::print_stderr, clippy::print_stdout)]
+
 mod catalog;
 pub mod contents;
 mod copy;

@@ -13,9 +13,9 @@ use super::site;
 use crate::client::NodeArgs;
 use starling_admin::client::{Client, json as json_of, problem, read, send};
 use starling_admin::errors::WrongUsage;
+use starling_admin::features::ClusterCounters;
 use starling_admin::pages::Pages;
 use starling_api::buckets::{BucketView, BucketsView, DroppingView};
-use starling_api::cluster::ClusterView;
 use starling_types::{Bucket, NodeId};
 
 const ASK_EVERY: Duration = Duration::from_millis(250);
@@ -115,7 +115,7 @@ async fn wait(client: &Client, bucket: &Bucket, dropping: DroppingView) -> anyho
 
 /// How many drops have ended, according to the responding node.
 async fn finished_drops(client: &Client) -> anyhow::Result<u64> {
-    Ok(client.get_patiently::<ClusterView>("/v1/cluster").await?.finished_drops)
+    Ok(client.get_patiently::<ClusterCounters>("/v1/cluster").await?.finished_drops)
 }
 
 /// Begins the drop. A request whose outcome is unknown is not sent again: it might drop keys that were written since.

@@ -1,5 +1,7 @@
 //! Reads files of many formats, and writes their entries into a bucket. A restore writes through it too.
 
+#![warn(clippy::print_stderr, clippy::print_stdout)]
+
 mod batches;
 mod check;
 mod cluster;

@@ -66,8 +66,8 @@ mod tests {
         let crates = folders.flatten().filter(|folder| folder.path().join("Cargo.toml").exists());
         let mut names: Vec<String> =
             crates.map(|folder| format!("starling_{}", folder.file_name().display())).collect();
-        let tools = ["starling_checkers", "starling_fuzz", "starling_sim", "starling_verify"];
-        names.retain(|name| !tools.contains(&name.as_str()));
+        let tools = ["admin", "backup", "checkers", "fuzz", "import", "sim", "verify"];
+        names.retain(|name| !tools.contains(&&name["starling_".len()..]));
         names.sort();
         assert_eq!(names, CRATES.map(|(name, _)| name));
     }

@@ -15,6 +15,7 @@ use crate::reading::FoundEntry;
 use crate::write::WriteCondition;
 use starling_admin::access::Access;
 use starling_admin::dump::Entry;
+use starling_admin::errors::in_one_line;
 use starling_admin::progress::Unobserved;
 
 /// The path and body of each request that a node received.
@@ -119,7 +120,7 @@ async fn a_failed_condition_after_an_unknown_outcome_is_certain_only_in_an_exact
 #[tokio::test]
 async fn a_refusal_after_an_unknown_outcome_says_that_the_entry_may_be_written() {
     let (client, _) = node(|number, _| only(failed(if number == 0 { 504 } else { 403 }))).await;
-    let error = create(client, false).await.expect_err("refused").to_string();
+    let error = in_one_line(&create(client, false).await.expect_err("refused"));
     assert_eq!(error, "line 1: the last try failed: no (c); it may have been written all the same");
 }
 
@@ -161,7 +162,7 @@ async fn a_permanent_failure_names_its_entry() {
     let (client, _) =
         node(|_, _| (StatusCode::OK, json!({"failed": 1, "results": [failed(413)]}))).await;
     let error = write(client, &[r#"{"key":"a","text":""}"#]).await.expect_err("too large");
-    assert_eq!(error.to_string(), "line 1: no (c)");
+    assert_eq!(in_one_line(&error), "line 1: no (c)");
 }
 
 #[tokio::test]
