@@ -406,9 +406,10 @@ async fn a_rejoin_keeps_a_write_that_was_only_on_a_node_that_was_down() {
     nyc.network.heal_all();
     nyc.settle().await;
     internet.connect("nyc", &nyc);
-    [fra.clock(1), nyc.clock(1), nyc.clock(2), nyc.clock(3)]
-        .iter()
-        .for_each(|it| it.set_ahead(DAY_MS));
+    for i in 1..=3 {
+        fra.clock(i).set_ahead(DAY_MS);
+        nyc.clock(i).set_ahead(DAY_MS);
+    }
     caught_up(&fra).await;
     internet.cut("nyc").await;
     nyc.start(&[3]).await;
