@@ -51,8 +51,13 @@ impl Endpoints {
 
     /// A client for a single node of the same cluster, at its advertised address (`HOST:PORT`).
     pub fn client_of(&self, http: &str) -> anyhow::Result<Client> {
+        self.client_at(&self.url_of(http))
+    }
+
+    /// The URL for a node's advertised address.
+    pub fn url_of(&self, http: &str) -> String {
         let scheme = if self.node.contains("https://") { "https://" } else { "" };
-        self.client_at(&format!("{scheme}{http}"))
+        self.access.url(&format!("{scheme}{http}"))
     }
 
     /// A client for exactly one node of `cluster`.

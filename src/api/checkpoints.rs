@@ -1,5 +1,7 @@
 //! `/v1/holds` and `/v1/checkpoints`: the calls with which `starling backup create` copies a node's data.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -7,6 +9,15 @@ use starling_types::{Bucket, NodeId};
 
 /// The maximum number of file bytes in one response.
 pub const PIECE_BYTES: u64 = 4 << 20;
+
+/// The report of a process that writes the history of buckets.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HistoryReport {
+    /// For each bucket, the age of the latest moment that can be restored, in ms.
+    #[schemars(with = "BTreeMap<String, u64>")]
+    pub ages_ms: BTreeMap<Bucket, u64>,
+}
 
 /// A hold that is still in effect. During a hold, a node purges no keys and deletes no data that has moved. A backup
 /// takes a hold on each node while it makes its checkpoints.

@@ -7,6 +7,7 @@ use super::display_as_in_json;
 use super::status::{CopiesView, StatusView};
 use super::verdict::VerdictView;
 use starling_protocol::cluster::TransitionPhase;
+use starling_types::Bucket;
 use starling_types::NodeId;
 
 /// The cluster, as the responding node sees it.
@@ -60,6 +61,9 @@ pub struct ClusterView {
     /// The last complete backup; null if the cluster knows of none.
     #[serde(default)]
     pub last_backup: Option<LastBackupView>,
+    /// The histories that followers have reported. `null` if there are none.
+    #[serde(default)]
+    pub history: Option<HistoryView>,
     /// The responding node's time, in RFC 3339 format. This clock decides when values expire.
     #[serde(default)]
     pub time: Option<String>,
@@ -73,6 +77,18 @@ pub struct ClusterPatch {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub declared_only: Option<bool>,
+}
+
+/// The age of the buckets' histories.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct HistoryView {
+    /// How many buckets have a history.
+    pub buckets: u64,
+    /// The age of the latest moment that all of them can be restored to. After a restart of the nodes, it may be older.
+    pub age_seconds: u64,
+    /// The buckets whose history has stopped.
+    pub stopped: Vec<Bucket>,
 }
 
 /// The last complete backup of a cluster.

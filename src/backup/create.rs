@@ -38,6 +38,8 @@ pub struct CreateOptions {
     pub only: Option<NodeId>,
     /// How many files are copied at once.
     pub jobs: u16,
+    /// Has the cluster's status show the backup.
+    pub tells_cluster: bool,
 }
 
 /// One attempt, with checkpoints of its own.
@@ -133,6 +135,7 @@ impl BackupAttempt<'_> {
             note!(self.target, "can't delete the unfinished backups: {}", in_one_line(&error));
         }
         if completion.is_some()
+            && self.options.tells_cluster
             && coverage::gaps(&plan).is_empty()
             && let Err(error) = note_backup(&self.nodes.client()?).await
         {

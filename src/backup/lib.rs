@@ -23,6 +23,7 @@ mod marker;
 mod members;
 pub mod naming;
 pub mod order;
+mod planted;
 pub mod properties;
 pub mod restore;
 mod s3;

@@ -19,7 +19,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::naming::now_ms;
-use super::target::BackupTarget;
+use super::target::{BackupTarget, MOST_VERSIONS};
 use starling_admin::note;
 
 const MARKERS: &str = "deleting";
@@ -35,7 +35,7 @@ const RENEW_EVERY: Duration = Duration::from_secs(5);
 /// The marker of one deletion.
 pub struct Marker<'a> {
     target: &'a BackupTarget,
-    path: Path,
+    id: u64,
     count: Cell<u64>,
     /// When the last successful upload of the marker began, by the monotonic clock and the wall clock. Both are needed,
     /// because the monotonic clock stops while a machine is suspended.
@@ -45,8 +45,8 @@ pub struct Marker<'a> {
 impl<'a> Marker<'a> {
     pub fn new(target: &'a BackupTarget) -> anyhow::Result<Self> {
         let id: u64 = StdRng::try_from_rng(&mut SysRng)?.random();
-        let path = Path::from_iter([MARKERS, &format!("{id:016x}")]);
-        Ok(Self { target, path, count: Cell::new(0), stored: Cell::new((Instant::now(), 0)) })
+
+        Ok(Self { target, id, count: Cell::new(0), stored: Cell::new((Instant::now(), 0)) })
     }
 
     /// Stores the marker. Anything read from the target before this call is out of date.
@@ -58,7 +58,9 @@ impl<'a> Marker<'a> {
     async fn put(&self) -> anyhow::Result<(Instant, u64)> {
         let began = (Instant::now(), now_ms());
         self.count.set(self.count.get() + 1);
-        self.target.put(&self.path, self.count.get().to_string().into()).await?;
+        self.target
+            .put(&self.path(self.count.get() / MOST_VERSIONS), self.count.get().to_string().into())
+            .await?;
         Ok(began)
     }
 
@@ -85,7 +87,14 @@ impl<'a> Marker<'a> {
     }
 
     pub async fn remove(self) -> anyhow::Result<()> {
-        self.target.remove(&self.path).await
+        for turn in 0..=self.count.get() / MOST_VERSIONS {
+            self.target.remove(&self.path(turn)).await?;
+        }
+        Ok(())
+    }
+
+    fn path(&self, turn: u64) -> Path {
+        Path::from_iter([MARKERS, &format!("{:016x}", self.id.wrapping_add(turn))])
     }
 }
 

@@ -62,6 +62,18 @@ impl BackupTarget {
         self.load(name, folder).await
     }
 
+    /// The name and the plan of a cluster's latest backup that is not partial.
+    pub async fn latest_complete(
+        &self,
+        cluster: &str,
+    ) -> anyhow::Result<Option<(String, BackupPlan)>> {
+        Ok(self.backups_in_order().await?.into_iter().rev().find_map(|backup| {
+            let plan = backup.completion?.plan;
+            (plan.cluster_id == cluster && coverage::gaps(&plan).is_empty())
+                .then_some((backup.name, plan))
+        }))
+    }
+
     async fn load(&self, name: String, folder: BackupFolder) -> anyhow::Result<StoredBackup> {
         let completion = match folder.is_complete {
             true => self.read::<Completion>(&completion_path(&name)).await?.sound(),

@@ -95,6 +95,10 @@ impl ClusterBuckets {
         })
     }
 
+    pub fn has_changes(&self, bucket: &Bucket) -> bool {
+        self.own.get(bucket).is_some_and(|it| it["changes"] == true)
+    }
+
     /// A bucket's `n`. `None` if the token may not read it.
     pub fn n_of(&self, bucket: &Bucket) -> Option<u64> {
         self.own.get(bucket).or(self.defaults.as_ref())?["n"].as_u64()
@@ -253,7 +257,7 @@ const SPREADS_WITHIN: Duration = Duration::from_secs(1);
 #[error(
     "it differs from the backup in exact, documents or group_by, and it has been written to. Restore it under an unused name with \
      --as. Or, unless sites share it, stop its clients, save its keys with `starling export`, run \
-     `starling bucket drop {0} --yes`, and restore again"
+     `starling bucket drop {0} --yes`, and restore again. Then `starling import` brings the saved keys back"
 )]
 struct OtherKind(Bucket);
 

@@ -24,6 +24,9 @@ use super::s3::{Hanging, S3Call, S3Server};
 use starling_admin::errors::WrongUsage;
 use starling_admin::progress::Progress;
 
+/// How often one object is written. Some servers keep every version, and refuse writes beyond a limit.
+pub const MOST_VERSIONS: u64 = 500;
+
 /// An upload that is slower than this, in bytes a second, counts as hanging.
 const SLOWEST_UPLOAD: u64 = 256 << 10;
 

@@ -77,9 +77,9 @@ async fn backups_are_ordered_by_creation_and_not_by_name() {
             create(&target, name, "c", name).await;
         }
         assert_eq!(target.choose(None).await.expect("there is one").name, made[3]);
-        assert_eq!(older_than_latest(&target, 1).await.expect("listed"), made[..3]);
+        assert_eq!(older_than_latest(&target, 1, None).await.expect("listed"), made[..3]);
         delete(&target, &[made[1].into()]).await.expect("deleted");
-        assert_eq!(older_than_latest(&target, 1).await.expect("listed"), [made[0], made[2]]);
+        assert_eq!(older_than_latest(&target, 1, None).await.expect("listed"), [made[0], made[2]]);
     }
 }
 
@@ -91,8 +91,8 @@ async fn keep_counts_the_whole_backups_of_each_cluster() {
         create(&target, name, cluster, name).await;
     }
     target.remove(&file_path(&node(), &file("5"))).await.expect("deleted");
-    assert_eq!(older_than_latest(&target, 1).await.expect("listed"), ["1", "3"]);
-    assert!(older_than_latest(&target, 2).await.expect("listed").is_empty());
+    assert_eq!(older_than_latest(&target, 1, None).await.expect("listed"), ["1", "3"]);
+    assert!(older_than_latest(&target, 2, None).await.expect("listed").is_empty());
 }
 
 #[tokio::test(start_paused = true)]

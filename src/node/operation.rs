@@ -606,6 +606,14 @@ pub trait Service: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(TopologyError::LevelTooLow("backups are noted".into()))))
     }
 
+    /// Notes the ages of histories, in ms. With `None`, the cluster no longer expects any history.
+    fn note_histories(
+        &self,
+        _ages_ms: Option<BTreeMap<Bucket, u64>>,
+    ) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(std::future::ready(Err(TopologyError::LevelTooLow("histories are noted".into()))))
+    }
+
     /// Invites a node whose invitation has this public key. Returns the invitation's expiry, in ms since 1970.
     fn invite(
         &self,

@@ -7,8 +7,8 @@ pub use starling_api::buckets::{
     BucketView, DroppingView, GroupMemberView, GroupView, LevelView, MemberRole,
 };
 pub use starling_api::cluster::{
-    ClusterView, LastBackupView, LimitsView, NodeRole, NodeState, NodeView, PartitionView,
-    PhaseView, RingView, TransitionView, UpgradeView,
+    ClusterView, HistoryView, LastBackupView, LimitsView, NodeRole, NodeState, NodeView,
+    PartitionView, PhaseView, RingView, TransitionView, UpgradeView,
 };
 pub use starling_api::explain::{ExplainReplica, ExplainVersion, ExplainView};
 pub use starling_api::repair::{HintsView, NodeRepairView, PairView, RepairView};

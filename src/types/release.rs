@@ -144,6 +144,12 @@ pub const OUTLINES_SINCE: FeatureLevel = FeatureLevel(5);
 /// From this level on, an expired value gives up its bytes before its key is purged, and nodes count such bytes.
 pub const FREEING_SINCE: FeatureLevel = FeatureLevel(5);
 
+/// From this level on, a follower joins the small files of a history into packs.
+pub const PACKS_SINCE: FeatureLevel = FeatureLevel(5);
+
+/// From this level on, the cluster knows which buckets have a history, and how old it is.
+pub const HISTORY_AGES_SINCE: FeatureLevel = FeatureLevel(5);
+
 /// From this level on, nodes tell each other their clocks, and a majority outvotes a wrong one.
 pub const CLOCK_VOTES_SINCE: FeatureLevel = FeatureLevel(5);
 

@@ -66,6 +66,8 @@ readonly LONG_TESTS=(
     network_faults_affect_the_named_links_until_they_are_healed
     a_sick_node_stays_sick_until_it_is_healed_or_stopped
     a_second_follower_takes_over_from_one_that_hangs
+    a_seeded_history_agrees_with_its_model
+    the_model_of_a_history_finds_the_planted_bugs
     after_a_cut_with_dying_nodes_sites_are_equal_counters_exact_and_deletions_purged
     a_wrong_ttl_is_undone_after_it_has_ended
     writes_that_an_undo_or_a_restore_has_not_seen_win

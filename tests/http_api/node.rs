@@ -389,6 +389,7 @@ impl Service for Script {
         Ok(ClusterView {
             cluster_id: "00".into(),
             recovery: 0,
+            history: None,
             epoch: 7,
             layout_version: 1,
             replication_factor: 3,

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use anyhow::ensure;
+use futures_util::TryStreamExt;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -19,7 +20,7 @@ use crate::history::names::{FileId, FileName};
 use crate::history::notes::HistoryEnd;
 use crate::history::reading::BadFile;
 use crate::history::times::shown_time;
-use starling_types::Bucket;
+use starling_types::{Bucket, PACKS_SINCE};
 
 const MARK_EVERY: Duration = Duration::from_secs(1);
 const STORE_EVERY: Duration = Duration::from_secs(5);
@@ -29,8 +30,12 @@ const TRY_AGAIN: Duration = Duration::from_millis(500);
 const POSITION_EVERY: Duration = Duration::from_secs(3_600);
 
 /// The longest times before the first round of upkeep, and between two rounds.
-const FIRST_UPKEEP: Duration = Duration::from_secs(60);
+const FIRST_UPKEEP: Duration = Duration::from_secs(30);
 const UPKEEP_EVERY: Duration = Duration::from_secs(3_600);
+
+/// Upkeep reads all files of the last run within this many rounds, and about this many in each round at least.
+const ROUNDS_OF_CHECK: usize = 24;
+const LEAST_CHECKED_FILES: usize = 16;
 
 /// Reading pauses while this much waits for the target, or half as much of one bucket.
 const MOST_BUFFERED_BYTES: usize = 48 << 20;
@@ -73,6 +78,8 @@ struct FollowedBucket<'a> {
     stored_until_ms: Cell<Option<u64>>,
     next_page: Cell<PageBounds>,
     has_read_all: Cell<bool>,
+    /// Counts the rounds of upkeep.
+    rounds: Cell<u64>,
 }
 
 impl<'a> FollowedBucket<'a> {
@@ -117,6 +124,7 @@ impl<'a> FollowedBucket<'a> {
                 timeline.files.iter().rev().find_map(|it| Some(it.name.span()?.until_ms)),
             ),
             has_read_all,
+            rounds: Cell::new(timeline.last_number()),
         })
     }
 
@@ -329,7 +337,7 @@ impl<'a> FollowedBucket<'a> {
         }
     }
 
-    /// Deletes old files regularly. Returns if the history lacks a file that this follower builds on.
+    /// Deletes, packs and checks files regularly. Returns if the history lacks a file that this follower builds on.
     async fn keep_up(&self) {
         let every = Duration::from_millis(self.follower.options.keep.ms() / 8)
             .clamp(STORE_EVERY, UPKEEP_EVERY);
@@ -352,13 +360,38 @@ impl<'a> FollowedBucket<'a> {
         let followed_ms = self.recorder.borrow().followed_ms();
         let keeping =
             Keeping { timeline: &timeline, followed_ms, keep_ms: self.follower.options.keep.ms() };
-        let mut kept = keeping.delete_unused().await;
-        if let (Ok(()), Some(file)) = (&kept, keeping.due_copy()) {
-            kept = keeping.copy_before(file, self.follower.workspace.scratch()?).await;
-        }
-        if kept.as_ref().is_err_and(anyhow::Error::is::<BadFile>) && keeping.is_in_last_run() {
+        let kept = self.tidy(&keeping).await;
+        let is_bad = |outcome: &anyhow::Result<()>| {
+            outcome.as_ref().is_err_and(anyhow::Error::is::<BadFile>)
+        };
+        // A damaged file in an earlier run must not keep the last one from being checked and packed.
+        let newest = self.tidy_last_run(&keeping).await;
+        if (is_bad(&kept) && keeping.is_in_last_run()) || is_bad(&newest) {
             self.needs_reset.set(true);
         }
-        kept.map(|()| true)
+        kept.and(newest).map(|()| true)
+    }
+
+    async fn tidy(&self, keeping: &Keeping<'_>) -> anyhow::Result<()> {
+        keeping.timeline.delete_packed().await?;
+        keeping.delete_unused().await?;
+        match keeping.due_copy() {
+            Some(file) => keeping.copy_before(file, self.follower.workspace.scratch()?).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Packs the last run, and reads a part of it to find damaged files.
+    async fn tidy_last_run(&self, keeping: &Keeping<'_>) -> anyhow::Result<()> {
+        let timeline = keeping.timeline;
+        let run = timeline.run_start(timeline.files.len() - 1)..timeline.files.len();
+        if self.follower.feature_level.get() >= PACKS_SINCE.get() {
+            timeline.pack_from(run.start.max(keeping.due_copy().unwrap_or_default())).await?;
+        }
+        let round = self.rounds.replace(self.rounds.get() + 1);
+        let parts = run.len().div_ceil(LEAST_CHECKED_FILES).min(ROUNDS_OF_CHECK) as u64;
+        let due =
+            run.filter(|index| timeline.files[*index].name.id.checksum % parts == round % parts);
+        timeline.fetch(due).try_for_each(async |_| Ok(())).await
     }
 }

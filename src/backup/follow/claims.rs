@@ -8,13 +8,14 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use object_store::path::Path;
 use rand::rngs::{StdRng, SysRng};
 use rand::{RngExt, SeedableRng};
 
 use crate::history::notes::{
     DEAD_AFTER, FollowerNote, HistoryEnd, NOTE_EVERY, merge_ends, note_path,
 };
-use crate::target::BackupTarget;
+use crate::target::{BackupTarget, MOST_VERSIONS};
 use crate::workspace::Workspace;
 use starling_admin::node_clock::uptime;
 use starling_types::Bucket;
@@ -39,7 +40,10 @@ struct OtherNote {
 pub struct Claims<'a> {
     target: &'a BackupTarget,
     cluster: String,
-    id: u64,
+    /// Names the note. It changes regularly, because some servers limit the versions of an object.
+    id: Cell<u64>,
+    /// This follower's earlier notes that may still exist.
+    former_ids: RefCell<BTreeSet<u64>>,
     /// The last follower in this workspace. It is dead, because this one has the workspace's lock.
     predecessor: Cell<Option<u64>>,
     note: RefCell<FollowerNote>,
@@ -58,13 +62,14 @@ impl<'a> Claims<'a> {
         cluster: &str,
         workspace: &Workspace,
     ) -> anyhow::Result<Self> {
-        let id = StdRng::try_from_rng(&mut SysRng)?.random();
+        let id = random_id()?;
         let (cluster, predecessor) = (cluster.to_owned(), Cell::new(workspace.replace_owner(id)?));
         let (note, others, needed, held, due, looked, trusted_until, term) = Default::default();
         Ok(Self {
             target,
             cluster,
-            id,
+            id: Cell::new(id),
+            former_ids: RefCell::default(),
             predecessor,
             note,
             others,
@@ -86,18 +91,37 @@ impl<'a> Claims<'a> {
         (uptime() < self.trusted_until.get()).then(|| self.term.get())
     }
 
-    /// Fails if a target's folder has lost the notes. Files would otherwise go to the disk below an unmounted one.
+    /// Fails if a target's folder has lost this follower's note. Files would otherwise go to the disk below an unmounted one,
+    /// or continue a history that the folder lacks.
     pub fn refuse_vanished(&self) -> anyhow::Result<()> {
-        let notes = self
-            .target
-            .folder()
-            .map(|root| root.join(note_path(&self.cluster, self.id).as_ref()).with_file_name(""));
+        let note = self.target.folder().map(|root| root.join(self.path().as_ref()));
+        let Some(note) = note.filter(|note| self.term.get() > 0 && !note.exists()) else {
+            return Ok(());
+        };
         anyhow::ensure!(
-            self.term.get() == 0 || notes.is_none_or(|notes| notes.exists()),
+            note.with_file_name("").exists(),
             "the history has vanished from {}. Mount its disk again, or restart the follower to begin a new history",
             self.target.name
         );
+        if self.term().is_some() {
+            self.distrust();
+            anyhow::bail!(
+                "{} has other files now, so the follower reads it again",
+                self.target.name
+            );
+        }
         Ok(())
+    }
+
+    /// Forgets what the target had: another follower has taken this one for dead, or the target was swapped or emptied.
+    fn distrust(&self) {
+        self.trusted_until.take();
+        self.due.take();
+        self.note.borrow_mut().ends.clear();
+    }
+
+    fn path(&self) -> Path {
+        note_path(&self.cluster, self.id.get())
     }
 
     pub fn end_of(&self, bucket: &Bucket) -> HistoryEnd {
@@ -129,7 +153,16 @@ impl<'a> Claims<'a> {
     }
 
     /// Claims these buckets, and stores the note. Returns those that other followers have.
-    pub async fn renew(&self, needed: &BTreeSet<Bucket>) -> anyhow::Result<BTreeSet<Bucket>> {
+    pub async fn renew(
+        &self,
+        needed: &BTreeSet<Bucket>,
+        workspace: &Workspace,
+    ) -> anyhow::Result<BTreeSet<Bucket>> {
+        self.refuse_vanished()?;
+        if self.term.get() > 0 && self.target.get(&self.path()).await?.is_none() {
+            self.distrust();
+        }
+        self.remove_former().await;
         let lacks_some = !needed.is_subset(&self.held.borrow());
         if lacks_some || self.term().is_none() || uptime() > self.looked.get() + LOOK_EVERY {
             self.look().await?;
@@ -139,6 +172,9 @@ impl<'a> Claims<'a> {
         self.store(claims.clone()).await?;
         // Only the ends that were just stored make the notes of dead followers unnecessary.
         self.remove_dead().await;
+        if self.note.borrow().count >= MOST_VERSIONS {
+            self.move_note(workspace).await?;
+        }
         if self.term().is_none() || claims != *self.held.borrow() {
             self.look().await?;
             claims = self.unclaimed(&claims);
@@ -149,7 +185,7 @@ impl<'a> Claims<'a> {
         self.term.set(self.term().unwrap_or(self.term.get() + 1));
         self.trusted_until.set(began + TRUSTED);
         // Each follower has its own pause, so that two of them don't collide for ever.
-        let waiting = Duration::from_millis(WAITING_MS + self.id % 1_000);
+        let waiting = Duration::from_millis(WAITING_MS + self.id.get() % 1_000);
         self.due.set(began + if claims == *needed { NOTE_EVERY } else { waiting });
         let taken = needed - &claims;
         self.needed.replace(needed.clone());
@@ -159,6 +195,7 @@ impl<'a> Claims<'a> {
 
     /// Stores the last note, so that another follower takes over at once.
     pub async fn give_up(&self) -> anyhow::Result<()> {
+        self.remove_former().await;
         self.note.borrow_mut().has_stopped = true;
         self.store(BTreeSet::new()).await
     }
@@ -171,19 +208,41 @@ impl<'a> Claims<'a> {
             ..std::mem::take(note)
         });
         let note = self.note.borrow().clone();
-        self.target.write(&note_path(&self.cluster, self.id), &note).await
+        self.target.write(&self.path(), &note).await
+    }
+
+    /// Goes on in a note with another name. The old one stays until the next renewal, so that no look misses both.
+    async fn move_note(&self, workspace: &Workspace) -> anyhow::Result<()> {
+        let id = random_id()?;
+        let note = FollowerNote { count: 0, ..self.note.borrow().clone() };
+        // An upload that fails may store the note all the same.
+        self.former_ids.borrow_mut().insert(id);
+        self.target.write(&note_path(&self.cluster, id), &note).await?;
+        self.former_ids.borrow_mut().remove(&id);
+        self.former_ids.borrow_mut().insert(self.id.replace(id));
+        self.note.borrow_mut().count = 0;
+        // Without this, the next follower only waits longer.
+        drop(workspace.replace_owner(id));
+        Ok(())
+    }
+
+    async fn remove_former(&self) {
+        let former = self.former_ids.borrow().clone();
+        for id in former {
+            if self.target.remove(&note_path(&self.cluster, id)).await.is_err() {
+                return;
+            }
+            self.former_ids.borrow_mut().remove(&id);
+        }
     }
 
     /// Reads the other followers' notes.
     async fn look(&self) -> anyhow::Result<()> {
         let (began, mut others) = (uptime(), BTreeMap::new());
         let passed = began.saturating_sub(self.looked.get()).min(NOTE_EVERY);
-        let followers = self.target.followers(&self.cluster).await?;
-        if !followers.contains(&self.id) {
-            // Another follower has taken this one for dead, or the target was emptied.
-            self.trusted_until.take();
-        }
-        for id in followers.into_iter().filter(|id| *id != self.id) {
+        let mut followers = self.target.followers(&self.cluster).await?;
+        followers.retain(|id| *id != self.id.get() && !self.former_ids.borrow().contains(id));
+        for id in followers {
             let note = self.target.note(&self.cluster, id).await?;
             let unchanged = match self.others.borrow().get(&id) {
                 _ if note.has_stopped => DEAD_AFTER,
@@ -224,4 +283,8 @@ impl<'a> Claims<'a> {
             }
         }
     }
+}
+
+fn random_id() -> anyhow::Result<u64> {
+    Ok(StdRng::try_from_rng(&mut SysRng)?.random())
 }

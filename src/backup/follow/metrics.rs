@@ -79,10 +79,19 @@ impl FollowerMetrics {
         self.latest_ms.lock().insert(bucket.clone(), self.clock.now_ms().saturating_sub(age_ms));
     }
 
+    pub fn ages_ms(&self) -> BTreeMap<Bucket, u64> {
+        let now_ms = self.clock.now_ms();
+        self.latest_ms
+            .lock()
+            .iter()
+            .map(|(bucket, ms)| (bucket.clone(), now_ms.saturating_sub(*ms)))
+            .collect()
+    }
+
     fn encode(&self) -> String {
         let behind = Family::<[(&str, String); 1], Gauge>::default();
-        for (bucket, ms) in self.latest_ms.lock().iter() {
-            let seconds = self.clock.now_ms().saturating_sub(*ms) / 1_000;
+        for (bucket, age_ms) in self.ages_ms() {
+            let seconds = age_ms / 1_000;
             behind.get_or_create(&[("bucket", bucket.to_string())]).set(seconds as i64);
         }
         let (mut registry, mut text) = (Registry::with_prefix("starling_history"), String::new());

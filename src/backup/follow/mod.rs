@@ -3,6 +3,8 @@
 //! `nodes` finds the buckets, and `claims` shares them with other followers. For each bucket, `bucket` moves pages from
 //! the nodes through a `recorder` into the target, and `keeping` deletes old files. All of this runs in one task.
 
+mod addresses;
+mod backups;
 mod bucket;
 mod claims;
 mod clock;
@@ -10,6 +12,7 @@ mod events;
 mod keeping;
 mod metrics;
 mod nodes;
+mod packing;
 mod recorder;
 #[cfg(test)]
 mod tests;
@@ -28,6 +31,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use self::addresses::Addresses;
 use self::claims::Claims;
 use self::clock::MarkClock;
 pub use self::events::{Event, EventLog};
@@ -36,16 +40,18 @@ use self::metrics::FollowerMetrics;
 use self::nodes::{ClusterFacts, ClusterNews, NodeRotation};
 use super::target::{BackupTarget, TargetPlace};
 use super::workspace::{InUse, Workspace};
-use starling_admin::client::{Client, Endpoints};
-use starling_admin::errors::WrongUsage;
+use starling_admin::client::Endpoints;
+use starling_api::checkpoints::HistoryReport;
 
-use starling_types::{Bucket, Ttl};
+use starling_types::{Bucket, HISTORY_AGES_SINCE, Ttl};
 
 /// How often the parts of a follower look at each other's state.
 const TICK: Duration = Duration::from_millis(100);
 
 /// How often the buckets and their properties are polled.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+const REPORT_EVERY: Duration = Duration::from_secs(5);
 
 /// How long a follower that stops tries to store its last files, and then its note.
 const LAST_FILES: Duration = Duration::from_secs(15);
@@ -74,6 +80,8 @@ pub struct FollowOptions {
     pub bucket: Vec<Bucket>,
     /// How long each moment can be restored.
     pub keep: Ttl,
+    /// How often it makes a backup too.
+    pub backup_every: Option<Ttl>,
     /// The address at which metrics are served.
     pub metrics: Option<String>,
     pub work_dir: Option<PathBuf>,
@@ -83,10 +91,12 @@ pub struct FollowOptions {
 struct Follower<'a> {
     options: &'a FollowOptions,
     target: &'a BackupTarget,
-    nodes: &'a [Client],
+    nodes: &'a Addresses<'a>,
     events: &'a Events,
     workspace: Workspace,
     cluster: ClusterFacts,
+    /// The cluster's; 0 until it is known.
+    feature_level: Cell<u8>,
     clock: MarkClock,
     claims: Claims<'a>,
     /// The buckets to follow, with their properties.
@@ -119,12 +129,7 @@ pub async fn follow(
     log: EventLog,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
-    let nodes = endpoints
-        .urls()
-        .iter()
-        .map(|url| endpoints.client_at(url))
-        .collect::<anyhow::Result<Vec<_>>>()?;
-    ensure!(!nodes.is_empty(), WrongUsage("--node needs the address of a node".into()));
+    let nodes = Addresses::new(endpoints)?;
     let events = Events { log, metrics: FollowerMetrics::serve(options.metrics.as_deref()).await? };
     let Some(first) =
         stop.run_until_cancelled(nodes::check_start(endpoints, options, &events)).await
@@ -145,7 +150,7 @@ impl<'a> Follower<'a> {
     async fn start(
         options: &'a FollowOptions,
         target: &'a BackupTarget,
-        nodes: &'a [Client],
+        nodes: &'a Addresses<'a>,
         events: &'a Events,
         cluster: ClusterFacts,
         signalled: CancellationToken,
@@ -178,6 +183,7 @@ impl<'a> Follower<'a> {
             events,
             workspace,
             cluster,
+            feature_level: Cell::new(0),
             wanted: RefCell::default(),
             running: RefCell::default(),
             buffered_bytes: Cell::new(0),
@@ -205,9 +211,10 @@ impl<'a> Follower<'a> {
             tokio::select! {
                 is_stored = self.follow_buckets() => is_stored,
                 () = self.renew_claims() => false,
+                () = self.report_ages() => false,
             }
         };
-        let (other, is_stored) = tokio::join!(watching, following);
+        let (other, is_stored, ()) = tokio::join!(watching, following, self.make_backups());
         // Without this note, the next follower only waits longer.
         drop(timeout(LAST_NOTE, self.claims.give_up()).await);
         ensure!(
@@ -231,7 +238,8 @@ impl<'a> Follower<'a> {
                     self.events.tell("other-cluster", None, &news);
                     return cluster;
                 }
-                Some(ClusterNews::Buckets(listed)) => {
+                Some(ClusterNews::Same { buckets: listed, feature_level }) => {
+                    self.feature_level.set(feature_level);
                     let mut buckets = listed.followable();
                     self.claims.note_off(|bucket| {
                         listed.may_read(bucket) && !buckets.contains_key(bucket)
@@ -241,7 +249,11 @@ impl<'a> Follower<'a> {
                     });
                     self.wanted.replace(buckets);
                 }
-                None => nodes.turn(),
+                None => {
+                    nodes.turn();
+                    // The old clients stay if a file is just being replaced.
+                    drop(self.nodes.connect());
+                }
             }
             sleep(LOOK_EVERY).await;
         }
@@ -259,7 +271,8 @@ impl<'a> Follower<'a> {
             self.events.metrics.set_buckets(needed.len(), &watched.collect());
             if self.claims.is_due(&needed) {
                 let quiet = self.claims.quiet_marks();
-                let renewed = timeout(LONGEST_RENEWAL, self.claims.renew(&needed)).await;
+                let renewed =
+                    timeout(LONGEST_RENEWAL, self.claims.renew(&needed, &self.workspace)).await;
                 let renewed = renewed
                     .unwrap_or_else(|_| Err(anyhow!("{} does not respond", self.target.name)));
                 let Some(taken) = trouble.check(renewed) else {
@@ -275,6 +288,28 @@ impl<'a> Follower<'a> {
                 }
                 awaited = taken;
                 quiet.iter().for_each(|(bucket, ms)| self.note_stored(bucket, *ms));
+            }
+        }
+    }
+
+    /// Keeps telling the cluster how old the histories are, so that its status can warn when they stop.
+    async fn report_ages(&self) {
+        let mut nodes = NodeRotation::new(self.nodes);
+        let mut has_told = false;
+        loop {
+            sleep(REPORT_EVERY).await;
+            let mut ages_ms = self.events.metrics.ages_ms();
+            ages_ms.retain(|bucket, _| self.claims.holds(bucket));
+            if ages_ms.is_empty() || self.feature_level.get() < HISTORY_AGES_SINCE.get() {
+                continue;
+            }
+            match nodes.report(&HistoryReport { ages_ms }).await {
+                Ok(false) if !std::mem::replace(&mut has_told, true) => {
+                    self.events.tell("unwatched", None, "the cluster can't warn when this history stops, because the token lacks the right admin");
+                }
+                Ok(_) => {}
+                // The other requests of the follower log the cause.
+                Err(_) => nodes.turn(),
             }
         }
     }

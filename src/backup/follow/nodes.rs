@@ -11,6 +11,7 @@ use starling_client::{Answer, Request};
 use tokio::time::{Instant, timeout};
 
 use super::FollowOptions;
+use super::addresses::Addresses;
 use super::clock::{MarkClock, ReportedTime};
 use super::events::Events;
 use crate::history::feed::{FeedPage, PageBounds, PageSize, empty_page_in, page_in, page_request};
@@ -19,6 +20,7 @@ use starling_admin::client::{Client, Endpoints, json, problem, read, send};
 use starling_admin::node_clock::NodeClock;
 use starling_admin::progress::Progress;
 use starling_api::buckets::GrantView;
+use starling_api::checkpoints::HistoryReport;
 use starling_api::cluster::{ClusterView, NodeRole, NodeState};
 use starling_types::{Bucket, BucketPattern};
 
@@ -135,29 +137,29 @@ fn properties_in(mut view: Value) -> Option<Value> {
 }
 
 pub enum ClusterNews {
-    Buckets(UntypedBuckets),
+    Same { buckets: UntypedBuckets, feature_level: u8 },
     OtherCluster(ClusterFacts),
 }
 
 /// Asks one node until that fails, and then the next one.
 pub struct NodeRotation<'a> {
-    nodes: &'a [Client],
+    nodes: &'a Addresses<'a>,
     current: usize,
     patience: Duration,
 }
 
 impl<'a> NodeRotation<'a> {
-    pub const fn new(nodes: &'a [Client]) -> Self {
+    pub const fn new(nodes: &'a Addresses<'a>) -> Self {
         Self { nodes, current: 0, patience: FIRST_PATIENCE }
     }
 
     pub const fn turn(&mut self) {
-        self.current = (self.current + 1) % self.nodes.len();
+        self.current += 1;
     }
 
     async fn send(&mut self, request: impl FnOnce(&Client) -> Request) -> anyhow::Result<Answer> {
         let (asked, patience) = (Instant::now(), self.patience);
-        let response = timeout(patience, send(request(&self.nodes[self.current]))).await;
+        let response = timeout(patience, send(request(&self.nodes.client(self.current)))).await;
         // A large page on a slow line needs more time.
         self.patience = (2 * asked.elapsed()).clamp(FIRST_PATIENCE, MOST_PATIENCE);
         response
@@ -177,15 +179,21 @@ impl<'a> NodeRotation<'a> {
     pub async fn look(&mut self, cluster: &str, clock: &MarkClock) -> anyhow::Result<ClusterNews> {
         let (view, asked) = self.cluster().await?;
         if view.cluster_id != cluster {
-            return ClusterFacts::of(&view, asked, &self.nodes[0].progress)
+            ensure!(
+                self.nodes.is_given(self.current),
+                "the address of a member belongs to another cluster now"
+            );
+            return ClusterFacts::of(&view, asked, &self.nodes.endpoints.progress)
                 .map(ClusterNews::OtherCluster);
         }
+        self.nodes.learn(&view)?;
         ensure!(
             has_majority(&view),
             "the node reaches too few other nodes; see `starling cluster status`"
         );
         clock.compare(ReportedTime::of(&view, asked)?);
-        read(&self.get("/v1/buckets").await?).map(ClusterNews::Buckets)
+        let buckets = read(&self.get("/v1/buckets").await?)?;
+        Ok(ClusterNews::Same { buckets, feature_level: view.feature_level })
     }
 
     /// Fetches a bucket's properties after a reset. Fails if the reset has come from another cluster.
@@ -196,6 +204,14 @@ impl<'a> NodeRotation<'a> {
             "a node in --node belongs to another cluster"
         );
         properties_in(view).context("its changes are off")
+    }
+
+    /// Tells the cluster how old the latest stored moments are. Returns false if the token lacks the right.
+    pub async fn report(&mut self, report: &HistoryReport) -> anyhow::Result<bool> {
+        let response = self.send(|node| node.request("POST", "/v1/histories").json(report)).await?;
+        let is_forbidden = response.status == StatusCode::FORBIDDEN;
+        ensure!(response.status.is_success() || is_forbidden, problem(&response));
+        Ok(!is_forbidden)
     }
 
     /// Fetches the page after a position. Without a valid one, the page is a reset. `None` if it needs a larger size.

@@ -217,19 +217,19 @@ async fn an_interrupted_copy_replaces_nothing_and_is_finished_later() {
 #[tokio::test]
 async fn followers_share_the_buckets_and_take_over_from_their_predecessors() {
     let (target, folder) = (target(), tempfile::tempdir().unwrap());
-    let start = |machine| {
-        Claims::new(&target, "c", &Workspace::open(Some(folder.path()), machine).unwrap()).unwrap()
-    };
+    let open = |machine| Workspace::open(Some(folder.path()), machine).unwrap();
+    let [one, two] = ["one", "two"].map(open);
+    let start = |workspace| Claims::new(&target, "c", workspace).unwrap();
     let buckets = |names: &str| {
         names.split_whitespace().map(|it| Bucket::new(it).unwrap()).collect::<BTreeSet<_>>()
     };
-    let (killed, other) = (start("one"), start("two"));
-    assert_eq!(killed.renew(&buckets("a b")).await.unwrap(), buckets(""));
-    assert_eq!(other.renew(&buckets("b c")).await.unwrap(), buckets("b"));
-    let restarted = start("one");
-    assert_eq!(restarted.renew(&buckets("a b c")).await.unwrap(), buckets("c"));
+    let (killed, other) = (start(&one), start(&two));
+    assert_eq!(killed.renew(&buckets("a b"), &one).await.unwrap(), buckets(""));
+    assert_eq!(other.renew(&buckets("b c"), &two).await.unwrap(), buckets("b"));
+    let restarted = start(&one);
+    assert_eq!(restarted.renew(&buckets("a b c"), &one).await.unwrap(), buckets("c"));
     restarted.give_up().await.unwrap();
-    assert_eq!(other.renew(&buckets("b c")).await.unwrap(), buckets(""));
+    assert_eq!(other.renew(&buckets("b c"), &two).await.unwrap(), buckets(""));
     assert_eq!(target.followers("c").await.unwrap().len(), 1);
 }
 
@@ -242,4 +242,87 @@ async fn properties_that_change_during_a_pause_make_it_a_gap() {
     it.mark(100);
     it.store().await;
     assert!(it.shown(50_000).await.contains("in a gap"));
+}
+
+#[tokio::test]
+async fn a_follower_keeps_its_buckets_while_its_note_changes_its_name() {
+    let target = target();
+    let folder = tempfile::tempdir().unwrap();
+    let [one, two] =
+        ["one", "two"].map(|machine| Workspace::open(Some(folder.path()), machine).unwrap());
+    let [first, second] = [&one, &two].map(|it| Claims::new(&target, "c", it).unwrap());
+    let buckets = BTreeSet::from([Bucket::new("b").unwrap()]);
+    for _ in 0..1_100 {
+        assert!(first.renew(&buckets, &one).await.unwrap().is_empty());
+        assert_eq!(second.renew(&buckets, &two).await.unwrap(), buckets);
+        let followers = target.followers("c").await.unwrap();
+        assert!(followers.len() <= 4);
+        for id in followers {
+            assert!(target.note("c", id).await.unwrap().count < 1_000);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn packs_keep_every_moment_every_gap_and_the_properties() {
+    let target = target();
+    let mut random = StdRng::seed_from_u64(2);
+    let mut it = Recording::open(&target).await;
+    let mut model = BTreeMap::new();
+    for second in (1..=900).filter(|second| !(300..320).contains(second)) {
+        advance(Duration::from_secs(1)).await;
+        it.recorder.set_properties(&json!({"n": second / 450}));
+        it.write(
+            random.random_range(0..40),
+            if random.random_bool(0.3) { String::new() } else { second.to_string() },
+        );
+        it.mark(second);
+        model.insert(second, it.state.clone());
+        if second % 2 == 0 {
+            it.store().await;
+        }
+        if second % 150 == 50 {
+            it.history.timeline().await.unwrap().delete_packed().await.unwrap();
+            it.keep(650).await;
+            it.history.timeline().await.unwrap().pack_from(0).await.unwrap();
+        }
+    }
+    for _ in 0..2 {
+        let timeline = it.history.timeline().await.unwrap();
+        assert!(timeline.files.len() < 70, "{}", timeline.files.len());
+        assert!(timeline.missing.is_empty());
+        for (second, state) in model.range(250..).step_by(7) {
+            assert_eq!(it.at(second * 1_000).await.unwrap(), *state, "{second}");
+            assert_eq!(
+                timeline.moment(Some(second * 1_000)).await.unwrap().properties["n"],
+                second / 450
+            );
+        }
+        assert!(it.shown(310_000).await.contains("in a gap"));
+        timeline.delete_packed().await.unwrap();
+    }
+    assert!(it.history.timeline().await.unwrap().listed.len() < 70);
+}
+
+#[tokio::test(start_paused = true)]
+async fn neither_a_damaged_pack_nor_a_late_one_costs_a_moment() {
+    let target = target();
+    let mut it = Recording::open(&target).await;
+    it.count(1..=50).await;
+    it.history.timeline().await.unwrap().pack_from(0).await.unwrap();
+    let packed = it.history.timeline().await.unwrap();
+    target.put(&it.history.path(&packed.files[1].name), "damage".into()).await.unwrap();
+    packed.delete_packed().await.unwrap();
+    assert_eq!(it.shown(20_000).await, "20");
+
+    // A follower that has stalled packs from the middle of another follower's pack.
+    let mut stale = it.history.timeline().await.unwrap();
+    stale.pack_from(0).await.unwrap();
+    let first = it.history.timeline().await.unwrap();
+    it.count(51..=90).await;
+    let all = it.history.timeline().await.unwrap().files;
+    stale.files.extend(&all[first.files.len()..]);
+    stale.pack_from(30).await.unwrap();
+    first.delete_packed().await.unwrap();
+    assert_eq!([it.shown(20_000).await, it.shown(70_000).await], ["20", "70"]);
 }

@@ -1,5 +1,6 @@
 //! `starling backup delete --history`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -20,8 +21,13 @@ const AT_ONCE: usize = 16;
 impl History<'_> {
     /// Deletes all its files, and returns their size. Fails if a follower writes it.
     pub async fn delete(&self) -> anyhow::Result<u64> {
-        for follower in self.target.followers(&self.cluster).await? {
+        // A follower may move to another note meanwhile.
+        let mut checked = BTreeSet::new();
+        while let Some(follower) =
+            self.target.followers(&self.cluster).await?.into_iter().find(|id| !checked.contains(id))
+        {
             self.refuse_if_followed_by(follower).await?;
+            checked.insert(follower);
         }
         let timeline = self.timeline().await?;
         self.target.remove_half_written(&self.folder());
@@ -40,7 +46,7 @@ impl History<'_> {
 
     /// Deletes the files between a missing one and the next copy, and returns their size.
     pub async fn delete_unusable(&self) -> anyhow::Result<u64> {
-        let mut timeline = self.timeline().await?;
+        let timeline = self.timeline().await?;
         ensure!(
             !timeline.is_broken,
             "nothing was deleted: first restart `starling backup follow`, so that it copies the bucket again"
@@ -49,11 +55,15 @@ impl History<'_> {
         let is_unusable = |file: &ListedFile| {
             usable.binary_search_by_key(&file.name.rank(), |it| it.name.rank()).is_err()
         };
-        timeline.listed.retain(|file| file.name.replaces().is_none() && is_unusable(file));
-        self.remove(&timeline.listed).await
+        let is_needless = |file: &&ListedFile| {
+            file.name.replaces().is_none()
+                && is_unusable(file)
+                && timeline.pack_of(&file.name).is_none()
+        };
+        self.remove(&Vec::from_iter(timeline.listed.iter().filter(is_needless).copied())).await
     }
 
-    async fn remove(&self, files: &[ListedFile]) -> anyhow::Result<u64> {
+    pub(crate) async fn remove(&self, files: &[ListedFile]) -> anyhow::Result<u64> {
         let paths = stream::iter(files.iter().rev()).map(|file| Ok(self.path(&file.name)));
         paths
             .try_for_each_concurrent(AT_ONCE, async |path| self.target.remove(&path).await)

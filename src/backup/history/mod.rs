@@ -91,6 +91,7 @@ impl BackupTarget {
     pub(super) async fn note_backups(&self, has_backups: bool) -> anyhow::Result<()> {
         match has_backups {
             _ if self.folders(HISTORY).await?.is_empty() => Ok(()),
+            true if self.get(&HAS_BACKUPS.into()).await?.is_some() => Ok(()),
             true => self.put(&HAS_BACKUPS.into(), "true".into()).await,
             false => self.remove(&HAS_BACKUPS.into()).await,
         }

@@ -3,6 +3,7 @@
 //! ```text
 //! NUMBER-changes-FOLLOWED-FROM-UNTIL-PREVIOUS-CHECKSUM    or `reset`, if it begins a copy of all keys
 //! NUMBER-copy-REPLACED-PART-PREVIOUS-CHECKSUM             or `lastcopy`
+//! NUMBER-pack-FOLLOWED-FROM-UNTIL-FIRST-OWN-PREVIOUS-CHECKSUM
 //! ```
 
 use std::fmt;
@@ -43,6 +44,16 @@ pub enum FileKind {
     },
     /// A part of the state after the file `replaces`. The parts are numbered from 1, and have each key once.
     Copy { replaces: FileId, is_last: bool },
+    /// The changes and marks of several files. It has the id of the last one, and the predecessor of the first one. Since
+    /// feature level 5.
+    Pack {
+        /// The number of the first file.
+        first: u64,
+        followed_ms: u64,
+        span: Option<TimeSpan>,
+        /// The checksum of the pack itself.
+        checksum: u64,
+    },
 }
 
 impl FileName {
@@ -50,18 +61,47 @@ impl FileName {
     pub fn after(previous: FileId, kind: FileKind, folder: &str, content: &[u8]) -> Self {
         let id = FileId { number: previous.number + 1, checksum: 0 };
         let mut name = Self { id, previous: previous.checksum, kind };
-        let (mut hasher, mut checksum) = (blake3::Hasher::new(), [0; 8]);
-        hasher
-            .update(format!("{folder}/{name}").as_bytes())
-            .update(content)
-            .finalize_xof()
-            .fill(&mut checksum);
-        name.id.checksum = u64::from_be_bytes(checksum);
+        name.id.checksum = name.checksum_with(folder, content);
         name
     }
 
+    /// Names the pack of the files from `first` to `last`.
+    pub fn of_pack(
+        first: &Self,
+        last: &Self,
+        span: Option<TimeSpan>,
+        folder: &str,
+        content: &[u8],
+    ) -> Self {
+        let named = |checksum| Self {
+            id: last.id,
+            previous: first.previous,
+            kind: FileKind::Pack {
+                first: first.first_number(),
+                followed_ms: last.followed_ms(),
+                span,
+                checksum,
+            },
+        };
+        named(named(0).checksum_with(folder, content))
+    }
+
+    fn checksum_with(&self, folder: &str, content: &[u8]) -> u64 {
+        let mut checksum = [0; 8];
+        blake3::Hasher::new()
+            .update(format!("{folder}/{self}").as_bytes())
+            .update(content)
+            .finalize_xof()
+            .fill(&mut checksum);
+        u64::from_be_bytes(checksum)
+    }
+
     pub fn matches(&self, folder: &str, content: &[u8]) -> bool {
-        Self::after(self.predecessor(), self.kind, folder, content) == *self
+        *self
+            == match self.kind {
+                FileKind::Pack { span, .. } => Self::of_pack(self, self, span, folder, content),
+                kind => Self::after(self.predecessor(), kind, folder, content),
+            }
     }
 
     /// `None` for a foreign file.
@@ -72,13 +112,28 @@ impl FileName {
         else {
             return None;
         };
+        let span = |from: &str, until: &str| {
+            let span = TimeSpan { from_ms: from.parse().ok()?, until_ms: until.parse().ok()? };
+            Some((span.until_ms > 0).then_some(span))
+        };
         let (number, kind) = match *middle {
-            [followed, from, until] => {
-                let span = TimeSpan { from_ms: from.parse().ok()?, until_ms: until.parse().ok()? };
-                let (followed_ms, span) =
-                    (followed.parse().ok()?, (span.until_ms > 0).then_some(span));
-                (first, FileKind::Changes { is_reset: kind == "reset", followed_ms, span })
-            }
+            [followed, from, until] => (
+                first,
+                FileKind::Changes {
+                    is_reset: kind == "reset",
+                    followed_ms: followed.parse().ok()?,
+                    span: span(from, until)?,
+                },
+            ),
+            [followed, from, until, packed, own] => (
+                first,
+                FileKind::Pack {
+                    first: packed.parse().ok()?,
+                    followed_ms: followed.parse().ok()?,
+                    span: span(from, until)?,
+                    checksum: hex(own)?,
+                },
+            ),
             [replaced, part] => {
                 let replaces = FileId { number: first.parse().ok()?, checksum: hex(replaced)? };
                 (part, FileKind::Copy { replaces, is_last: kind == "lastcopy" })
@@ -87,11 +142,23 @@ impl FileName {
         };
         let id = FileId { number: number.parse().ok()?, checksum: hex(checksum)? };
         let name = Self { id, previous: hex(previous)?, kind };
-        (id.number > 0 && name.to_string() == text).then_some(name)
+        ((1..=id.number).contains(&name.first_number()) && name.to_string() == text).then_some(name)
     }
 
     pub const fn predecessor(&self) -> FileId {
-        FileId { number: self.id.number - 1, checksum: self.previous }
+        FileId { number: self.first_number() - 1, checksum: self.previous }
+    }
+
+    /// Differs from its own number only in a pack.
+    pub const fn first_number(&self) -> u64 {
+        match self.kind {
+            FileKind::Pack { first, .. } => first,
+            FileKind::Changes { .. } | FileKind::Copy { .. } => self.id.number,
+        }
+    }
+
+    pub const fn is_pack(&self) -> bool {
+        matches!(self.kind, FileKind::Pack { .. })
     }
 
     pub const fn is_reset(&self) -> bool {
@@ -101,21 +168,23 @@ impl FileName {
     /// For a part of a copy: the last file that the copy replaces.
     pub const fn replaces(&self) -> Option<FileId> {
         match self.kind {
-            FileKind::Changes { .. } => None,
+            FileKind::Changes { .. } | FileKind::Pack { .. } => None,
             FileKind::Copy { replaces, .. } => Some(replaces),
         }
     }
 
     pub const fn span(&self) -> Option<TimeSpan> {
         match self.kind {
-            FileKind::Changes { span, .. } => span,
+            FileKind::Changes { span, .. } | FileKind::Pack { span, .. } => span,
             FileKind::Copy { .. } => None,
         }
     }
 
     pub const fn followed_ms(&self) -> u64 {
         match self.kind {
-            FileKind::Changes { followed_ms, .. } => followed_ms,
+            FileKind::Changes { followed_ms, .. } | FileKind::Pack { followed_ms, .. } => {
+                followed_ms
+            }
             FileKind::Copy { .. } => 0,
         }
     }
@@ -134,6 +203,13 @@ impl fmt::Display for FileName {
                 let kind = if is_reset { "reset" } else { "changes" };
                 let TimeSpan { from_ms, until_ms } = span.unwrap_or_default();
                 write!(f, "{number:010}-{kind}-{followed_ms}-{from_ms}-{until_ms}")?;
+            }
+            FileKind::Pack { first, followed_ms, span, checksum } => {
+                let TimeSpan { from_ms, until_ms } = span.unwrap_or_default();
+                write!(
+                    f,
+                    "{number:010}-pack-{followed_ms}-{from_ms}-{until_ms}-{first}-{checksum:016x}"
+                )?;
             }
             FileKind::Copy { replaces, is_last } => {
                 let kind = if is_last { "lastcopy" } else { "copy" };

@@ -10,6 +10,7 @@ use super::History;
 use super::file::{Change, HistoryFile, has_value};
 use super::names::FileName;
 use super::timeline::{ListedFile, Timeline};
+use crate::planted::PlantedBug;
 use starling_server::backup::ScratchMap;
 
 /// The number and the size of the files that are fetched at once. A larger file is fetched alone.
@@ -138,6 +139,9 @@ impl Timeline<'_> {
             let ((index, changes), mut live) = (file?, Vec::new());
             let is_copy = self.files[index].name.replaces().is_some();
             for change in changes.into_iter().filter(|change| change.key.starts_with(prefix)) {
+                if !has_value(&change.state) && PlantedBug::DeletionsSkipped.is_planted() {
+                    continue;
+                }
                 let is_latest = match is_copy {
                     true => !seen.contains(&change.key)?,
                     false => seen.put_new(&change.key, &[])?,

@@ -68,7 +68,7 @@ impl<'a> Timeline<'a> {
     fn of(history: History<'a>, mut listed: Vec<ListedFile>, end: HistoryEnd) -> Self {
         // Among branches of the same length, prefer the one that a follower is known to continue.
         listed.sort_by_key(|ListedFile { name, .. }| {
-            (name.rank(), name.id.number, name.id == end.file, name.id)
+            (name.rank(), name.id.number, name.id == end.file, name.id, name.is_pack())
         });
         let mut timeline =
             Self { history, files: Vec::new(), listed, missing: Vec::new(), is_broken: false, end };
@@ -81,7 +81,7 @@ impl<'a> Timeline<'a> {
         while let Some(file @ ListedFile { name, .. }) = next {
             run.push(file);
             let previous = name.predecessor();
-            next = timeline.find((previous.number, false), previous);
+            next = timeline.ending_with(previous);
             if name.is_reset() {
                 timeline.files.append(&mut run);
             } else if let Some(parts) = timeline.whole_copy(previous) {
@@ -91,7 +91,7 @@ impl<'a> Timeline<'a> {
                 timeline.note_missing(previous.number);
                 run.clear();
             }
-            next = next.or_else(|| timeline.last_before(name.id.number));
+            next = next.or_else(|| timeline.last_before(name.first_number()));
         }
         timeline.files.reverse();
         timeline
@@ -116,7 +116,34 @@ impl<'a> Timeline<'a> {
     /// The last file of changes with a lower number.
     fn last_before(&self, number: u64) -> Option<ListedFile> {
         let end = self.listed.partition_point(|file| file.name.rank().0 < number);
-        self.listed[..end].iter().copied().rfind(|file| file.name.replaces().is_none())
+        self.ending_with(
+            self.listed[..end].iter().rfind(|file| file.name.replaces().is_none())?.name.id,
+        )
+    }
+
+    /// The file of changes with this id, or the largest pack that ends with it. A follower that has stalled may store a pack
+    /// whose predecessor is gone, so such a pack comes last.
+    fn ending_with(&self, id: FileId) -> Option<ListedFile> {
+        let is_cut_off = |name: FileName| {
+            let previous = name.predecessor();
+            self.find((previous.number, false), previous).is_none()
+                && self.whole_copy(previous).is_none()
+        };
+        let all = self.listed_from((id.number, false), id.number).filter(|file| file.name.id == id);
+        all.min_by_key(|ListedFile { name, .. }| {
+            (name.is_pack() && is_cut_off(*name), name.first_number())
+        })
+    }
+
+    /// The index of the usable pack that replaces a listed file.
+    pub fn pack_of(&self, name: &FileName) -> Option<usize> {
+        let index = self.files.partition_point(|file| file.name.rank() < name.rank());
+        let pack = self.files.get(index)?.name;
+        (pack.is_pack()
+            && pack != *name
+            && name.replaces().is_none()
+            && pack.first_number() <= name.first_number())
+        .then_some(index)
     }
 
     /// The parts of a copy that replaces this file, the last one first. `None` unless all are there.

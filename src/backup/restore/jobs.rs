@@ -56,8 +56,11 @@ impl Restoring<'_> {
         let RestoreOptions {
             part, new_name, only_missing, keep_properties, looks_for_keys, ..
         } = self.options;
-        let (saved, is_selective) = (self.source.properties(source), self.options.is_selective());
+        let saved = self.source.properties(source);
         let destination = new_name.as_ref().unwrap_or(source).clone();
+        // A drop switches the changes off, and a restore of a moment switches them on last. So this bucket is whole.
+        let is_selective =
+            self.options.is_selective() || (*only_missing && cluster.has_changes(&destination));
         let mut whole = cluster.change_to(&destination, saved);
         if self.options.at.is_some() {
             whole.defer_changes();

@@ -6,6 +6,7 @@ mod keys;
 mod newest;
 mod outcome;
 mod past;
+mod recovery;
 mod share;
 mod source;
 
@@ -20,6 +21,7 @@ use tokio::time::Instant;
 pub use self::jobs::BucketJob;
 use self::keys::{EntrySender, KeyFilter};
 pub use self::outcome::{RestoreEnd, Restored, RestoredKeys};
+pub use self::recovery::recover;
 pub use self::share::Share;
 use self::source::RestoreSource;
 use crate::contents::{BackupDocuments, BackupPart};
@@ -27,6 +29,7 @@ use crate::coverage;
 use crate::history::times::TimeArg;
 use crate::limits::SavedLimits;
 use crate::naming::introduce;
+use crate::planted::PlantedBug;
 use crate::properties::{self, ClusterBuckets};
 use crate::target::BackupTarget;
 use crate::workspace::{BegunRestore, BucketProgress, RestoreStage, Workspace};
@@ -73,6 +76,8 @@ pub struct RestoreOptions {
     pub only: Option<Share>,
     pub jobs: u16,
     pub consistency: Level,
+    /// Set by [`recover`], which goes on with a backup.
+    pub is_recovery: bool,
 }
 
 /// The changes that a restore is about to make.
@@ -80,6 +85,31 @@ pub struct RestorePlan<'a> {
     /// Names the backup or the moment.
     pub introduction: &'a str,
     pub jobs: &'a [BucketJob],
+}
+
+impl Default for RestoreOptions {
+    /// Restores all of the latest backup.
+    fn default() -> Self {
+        Self {
+            backup: None,
+            at: None,
+            partial: false,
+            with_deleted: false,
+            cluster: None,
+            part: BackupPart::default(),
+            without_history: false,
+            new_name: None,
+            only_missing: false,
+            keep_properties: false,
+            accept_loss: false,
+            looks_for_keys: true,
+            fresh: false,
+            only: None,
+            jobs: 4,
+            consistency: Level::Quorum,
+            is_recovery: false,
+        }
+    }
 }
 
 impl RestoreOptions {
@@ -122,7 +152,7 @@ impl RestoreOptions {
 
     /// Whether it puts back only some keys of its buckets.
     const fn is_selective(&self) -> bool {
-        self.only_missing || self.part.prefix.is_some()
+        (self.only_missing && self.at.is_none()) || self.part.prefix.is_some()
     }
 }
 
@@ -144,7 +174,7 @@ pub async fn restore(
     approve: impl AsyncFnOnce(RestorePlan<'_>) -> anyhow::Result<bool>,
 ) -> anyhow::Result<Option<RestoreEnd>> {
     if let Some(at) = options.at {
-        return past::restore(target, client, options, at, approve).await;
+        return Ok(past::restore(target, client, options, at, approve).await?.map(|it| it.end));
     }
     let backup = choice::choose(target, options.backup.as_deref()).await?;
     let documents = BackupDocuments::read(target, &backup, &options.part.without).await?;
@@ -419,9 +449,14 @@ impl Restoring<'_> {
     }
 
     async fn replacing(&self, bucket: &Bucket, continues: bool) -> anyhow::Result<Replacing> {
+        if PlantedBug::NewKeysReplaced.is_planted() {
+            return Ok(Replacing::Everything);
+        }
         // A moment is restored into an empty bucket, so a value that differs is a client's later write.
         if continues {
-            return Ok(Replacing::Continuing { revives: self.options.with_deleted });
+            return Ok(Replacing::Continuing {
+                revives: self.options.with_deleted || self.options.only_missing,
+            });
         }
         // The deletions that a first run meets may be those that have emptied the bucket.
         if self.options.only_missing || self.options.at.is_some() {

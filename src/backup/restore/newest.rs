@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::RestoreOptions;
 use crate::contents::BackupContents;
-use crate::coverage;
+
 use crate::history::timeline::Timeline;
 use crate::target::BackupTarget;
 use starling_admin::note;
@@ -14,14 +14,16 @@ use starling_types::Bucket;
 pub(super) struct LatestBackup {
     pub name: String,
     pub begun_ms: u64,
+    /// Its buckets that have properties.
+    pub buckets: BTreeSet<Bucket>,
 }
 
 impl LatestBackup {
     pub(super) async fn of(target: &BackupTarget, cluster: &str) -> anyhow::Result<Option<Self>> {
-        Ok(target.backups_in_order().await?.into_iter().rev().find_map(|backup| {
-            let plan = backup.completion?.plan;
-            (plan.cluster_id == cluster && coverage::gaps(&plan).is_empty())
-                .then_some(Self { name: backup.name, begun_ms: plan.begun_ms })
+        Ok(target.latest_complete(cluster).await?.map(|(name, plan)| Self {
+            name,
+            begun_ms: plan.begun_ms,
+            buckets: plan.buckets.into_keys().collect(),
         }))
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use futures_util::TryStreamExt;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -14,14 +14,15 @@ use super::outcome::{RestoreEnd, Restored, RestoredKeys};
 use super::source::RestoreSource;
 use super::{RestoreOptions, RestorePlan, Restoring};
 use crate::history::History;
-use crate::history::file::KeyState;
+use crate::history::file::{KeyState, Mark};
 use crate::history::moment::Moment;
-use crate::history::names::FileId;
+use crate::history::names::FileName;
 use crate::history::notes::HistoryEnd;
 use crate::history::reading::Point;
 use crate::history::timeline::Timeline;
 use crate::history::times::{TimeArg, shown_time};
 
+use crate::properties::is_same_kind;
 use crate::target::BackupTarget;
 use crate::workspace::{BucketProgress, RestoreStage, Workspace};
 use starling_admin::buckets::last_drop;
@@ -42,11 +43,18 @@ use starling_types::{Bucket, Level};
 pub(super) struct PastBucket<'a> {
     history: History<'a>,
     pub moment: Moment,
-    place: (FileId, usize),
+    /// The file with its mark.
+    file: FileName,
     /// The number of its files.
     pub files: u64,
     /// The defaults of its cluster, as far as the history has them.
     pub defaults: Value,
+}
+
+pub(super) struct PastEnd {
+    pub end: RestoreEnd,
+    /// The folder of a finished restore, if a recovery still needs it.
+    pub workspace: Option<Workspace>,
 }
 
 pub(super) async fn restore(
@@ -55,7 +63,7 @@ pub(super) async fn restore(
     options: &RestoreOptions,
     at: TimeArg,
     approve: impl AsyncFnOnce(RestorePlan<'_>) -> anyhow::Result<bool>,
-) -> anyhow::Result<Option<RestoreEnd>> {
+) -> anyhow::Result<Option<PastEnd>> {
     let began = Instant::now();
     let Cluster { cluster_id, limits, clock, keeps_dates } = Cluster::fetch(&client).await?;
     let at_ms = at.ms(clock.now_ms());
@@ -66,6 +74,9 @@ pub(super) async fn restore(
         Some(_) => None,
     };
     let (buckets, lacks_some) = find(options, histories, at_ms, clock, backup.as_ref()).await?;
+    if buckets.is_empty() {
+        return Ok(None);
+    }
     let identify = |it: &PastBucket<'_>| {
         json!([it.history.folder(), it.moment.mark.state_id, cluster_id, options.new_name])
             .to_string()
@@ -100,22 +111,25 @@ pub(super) async fn restore(
     let restored = restoring.restore_all(&jobs, &workspace).await;
     restoring.tell_of_lacking(&jobs, &restored);
     let lacks_keys = restored.sum(RestoredKeys::lacking) > 0;
-    let cleaned = if restored.failed.is_empty() && !lacks_keys {
-        workspace.remove()
+    let (cleaned, workspace) = if !restored.failed.is_empty() || lacks_keys {
+        (workspace.leave(target), None)
+    } else if options.is_recovery {
+        (Ok(()), Some(workspace))
     } else {
-        workspace.leave(target)
+        (workspace.remove(), None)
     };
-    let is_recovery = at_ms.is_none() && options.part.bucket.is_none();
-    Ok(Some(RestoreEnd {
+    let has_next_step = at_ms.is_none() && options.part.bucket.is_none() && !options.is_recovery;
+    let end = RestoreEnd {
         name,
         moments: Some(moments),
         took: began.elapsed(),
         lacks_replicas: Vec::new(),
         is_whole: !lacks_some && !lacks_keys && restored.sum(|it| it.differing) == 0,
-        next_step: is_recovery.then(|| LatestBackup::next_step(backup.as_ref(), target)),
+        next_step: has_next_step.then(|| LatestBackup::next_step(backup.as_ref(), target)),
         restored,
         cleaned,
-    }))
+    };
+    Ok(Some(PastEnd { end, workspace }))
 }
 
 /// The reasons why a restore of all buckets leaves one out.
@@ -194,7 +208,9 @@ async fn find<'a>(
         match Omission::of(&timeline, at_ms, backup) {
             Some(why) if options.part.bucket.is_none() => {
                 note!(target, "{bucket} is left out, because {}", why.describe(&timeline));
-                lacks_some = true;
+                // A recovery takes an outdated bucket from the backup. One that the backup lacks was only temporary.
+                let is_saved = backup.is_none_or(|it| it.buckets.contains(&bucket));
+                lacks_some |= !options.is_recovery || (matches!(why, Omission::Ended) && is_saved);
                 continue;
             }
             Some(why @ Omission::Outdated(_)) => note!(
@@ -222,15 +238,16 @@ async fn find<'a>(
         };
         let age = span(clock.now_ms().saturating_sub(moment.mark.ended_ms) / 1_000);
         note!(target, "{bucket}: using the moment {}, {age} ago", moment.describe(at_ms));
-        let (place, defaults) = (
-            (timeline.files[moment.point.file].name.id, moment.point.changes),
-            json!({"n": moment.default_n}),
-        );
+        let file = timeline.files[moment.point.file].name;
+        let defaults = json!({"n": moment.default_n});
         let files = (moment.point.file + 1 - timeline.run_start(moment.point.file)) as u64;
-        found.insert(bucket, PastBucket { history, moment, place, files, defaults });
+        found.insert(bucket, PastBucket { history, moment, file, files, defaults });
     }
     let advice = if found.is_empty() { "" } else { ". --partial restores the other buckets" };
     ensure!(failures.is_empty(), "nothing was restored: {}{advice}", failures.join("; "));
+    if options.is_recovery {
+        return Ok((found, lacks_some));
+    }
     if found.is_empty() && backup.is_some() {
         target.progress.note(&LatestBackup::next_step(backup, target));
     }
@@ -283,6 +300,25 @@ impl Restoring<'_> {
         Ok(())
     }
 
+    /// Fails if the keys in a bucket have made it another kind of bucket than the saved one.
+    async fn refuse_other_kind(
+        &self,
+        BucketJob { source, destination, .. }: &BucketJob,
+    ) -> anyhow::Result<()> {
+        let saved = self.source.properties(source);
+        ensure!(
+            is_same_kind(
+                &self.client.bucket_view(destination).await?,
+                saved.own.unwrap_or(saved.defaults)
+            ),
+            "nothing was restored, because {destination} has keys, and differs from the saved bucket in exact, documents or \
+             group_by. To keep both its old and its new keys: 1. Stop its clients. 2. Run `starling export {destination} \
+             {destination}-new.ndjson`. 3. Run `starling bucket drop {destination} --yes`. 4. Run this command again. 5. Run \
+             `starling import {destination} {destination}-new.ndjson`. 6. Start the clients"
+        );
+        Ok(())
+    }
+
     /// Leaves out the buckets that an interrupted run of this restore has finished. Fails if a bucket has other keys.
     async fn unfinished(
         &self,
@@ -317,6 +353,10 @@ impl Restoring<'_> {
                     };
                     note!(self.client, "an earlier run has restored {name}{since}");
                 }
+                Some(RestoreStage::Finished) | None if has_keys && self.options.only_missing => {
+                    self.refuse_other_kind(&job).await?;
+                    left.push(job);
+                }
                 Some(RestoreStage::Finished) | None if has_keys => used.push(name.to_string()),
                 Some(RestoreStage::LacksKeys) => {
                     // The bucket may be in use, with properties that were set since.
@@ -333,8 +373,9 @@ impl Restoring<'_> {
         ensure!(
             used.is_empty(),
             "nothing was restored, because there are keys in {}, and a restore deletes none. To continue an interrupted \
-             restore, name its bucket and the moment that it has printed, on the same machine. Otherwise use --bucket and \
-             --as with an unused name, or `starling backup undo` to go back in place",
+             restore, name its bucket and the moment that it has printed, on the same machine. If the bucket was dropped, \
+             add --only-missing: the keys that were written since then stay. Otherwise use --bucket and --as with an unused name, \
+             or `starling backup undo` to go back in place",
             used.join(", ")
         );
         Ok(left)
@@ -350,16 +391,29 @@ impl PastBucket<'_> {
         filter: &mut KeyFilter,
         mut sender: EntrySender,
     ) -> anyhow::Result<()> {
-        let (id, changes) = self.place;
-        let timeline =
-            self.history.timeline_to(HistoryEnd { file: id, ..HistoryEnd::default() }).await?;
-        let Some(file) = timeline.files.iter().position(|file| file.name.id == id) else {
-            bail!(
-                "its moment is no longer in the history; `starling backup list` shows the earliest one"
-            );
+        let timeline = self
+            .history
+            .timeline_to(HistoryEnd { file: self.file.id, ..HistoryEnd::default() })
+            .await?;
+        let point = match timeline.files.iter().position(|file| file.name == self.file) {
+            Some(file) => Point { file, ..self.moment.point },
+            // The file may have been packed since.
+            None => {
+                let Mark { state_id, .. } = self.moment.mark;
+                let time_ms = self
+                    .file
+                    .span()
+                    .map_or(state_id, |span| span.until_ms.min(self.moment.mark.ended_ms));
+                let found = timeline
+                    .moment(Some(time_ms))
+                    .await
+                    .ok()
+                    .filter(|it| it.mark.state_id == state_id);
+                found.context("its moment is no longer in the history; `starling backup list` shows the earliest one")?.point
+            }
         };
         let prefix = options.prefix();
-        let mut state = timeline.state_at(Point { file, changes }, prefix, seen);
+        let mut state = timeline.state_at(point, prefix, seen);
         while let Some(changes) = state.try_next().await? {
             for change in changes {
                 if let Some(found) =

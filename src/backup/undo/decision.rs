@@ -12,6 +12,7 @@ use time::OffsetDateTime;
 use super::window::WindowKey;
 use crate::fields::{ChangedFields, FieldUndo, MOST_NAMED, ThreeValues, is_object};
 use crate::history::file::KeyState;
+use crate::planted::PlantedBug;
 use starling_admin::dump::Entry;
 use starling_admin::errors::in_one_line;
 use starling_admin::node_clock::NodeClock;
@@ -184,7 +185,7 @@ fn is_untouched(key: &WindowKey, now: Option<&KeyState>) -> bool {
         (Some(to), Some(now)) => to.etag == now.etag || key.expiry.explains(&to.entry, &now.entry),
         (to, now) => to.is_none() && now.is_none(),
     };
-    is_same && key.later.is_none()
+    (is_same && key.later.is_none()) || PlantedBug::LaterWritesUndone.is_planted()
 }
 
 /// The rules of one undo.

@@ -188,7 +188,7 @@ impl UndoOptions {
             (&self.bucket, &moments.timeline.history.target.name, &moments.from);
         let present = client.bucket_view(bucket).await?;
         let restore = format!(
-            "starling backup restore {target} --bucket {bucket} --at {}",
+            "starling backup restore {target} --bucket {bucket} --at {} --only-missing",
             shown_time(from.mark.ended_ms)
         );
         ensure!(
@@ -202,7 +202,7 @@ impl UndoOptions {
                 bail!("an undo needs the changes of {bucket}: run `{switch_on}`")
             }
             false => bail!(
-                "{bucket} was dropped: `{restore}` brings it back. If it has been used since, an undo needs `{switch_on}`"
+                "{bucket} was dropped: `{restore}` brings it back, and keeps the keys that were written since"
             ),
         }
     }

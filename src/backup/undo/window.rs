@@ -135,7 +135,7 @@ impl Window {
             for (at, change) in
                 changes.iter().enumerate().skip(earlier).filter(|(_, it)| is_wanted(it))
             {
-                let mark = head.marks.iter().find(|(count, _)| at < *count);
+                let mark = head.marks.get(head.marks.partition_point(|(count, _)| *count <= at));
                 window.note_later(change, mark.map(|(_, mark)| mark.ended_ms).or(next_ms))?;
             }
             *window.next_page.lock().await =

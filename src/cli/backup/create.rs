@@ -39,7 +39,12 @@ pub(crate) struct CreateBackupArgs {
 pub(super) async fn run(args: CreateBackupArgs) -> anyhow::Result<Outcome> {
     let began = Instant::now();
     let target = args.target.place().create()?;
-    let options = CreateOptions { partial: args.partial, only: args.only.clone(), jobs: args.jobs };
+    let options = CreateOptions {
+        partial: args.partial,
+        only: args.only.clone(),
+        jobs: args.jobs,
+        tells_cluster: true,
+    };
     match create(&target, &args.node.endpoints(), &options, &stop_on_signal()?).await? {
         Some(created) => report(&args, &created, began.elapsed()),
         None => Ok(Outcome::Interrupted),

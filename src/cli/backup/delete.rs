@@ -46,7 +46,7 @@ pub(super) async fn run(args: DeleteBackupArgs) -> anyhow::Result<Outcome> {
             false => (history.delete().await?, vec![name]),
         }
     } else if let Some(keep) = args.keep {
-        let names = older_than_latest(&target, keep as usize).await?;
+        let names = older_than_latest(&target, keep as usize, None).await?;
         (delete(&target, &names).await?, names)
     } else {
         let name = args.backup.expect("the arguments name a backup");

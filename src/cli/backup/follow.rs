@@ -24,6 +24,11 @@ pub(crate) struct FollowHistoryArgs {
     /// How long each moment can be restored
     #[arg(long, value_name = "TIME", default_value = "7d")]
     keep: Ttl,
+
+    /// Also make and verify a backup of all buckets this often, such as 1d, and delete those that --keep no longer needs.
+    /// That takes the right admin
+    #[arg(long, value_name = "TIME")]
+    backup_every: Option<Ttl>,
     /// Serve metrics for Prometheus at this address, under /metrics
     #[arg(long, value_name = "HOST:PORT")]
     metrics: Option<String>,
@@ -38,8 +43,9 @@ pub(crate) struct FollowHistoryArgs {
 }
 
 pub(super) async fn run(args: FollowHistoryArgs) -> anyhow::Result<Outcome> {
-    let FollowHistoryArgs { target, bucket, keep, metrics, work_dir, json, node } = args;
-    let options = FollowOptions { bucket, keep, metrics, work_dir };
+    let FollowHistoryArgs { target, bucket, keep, backup_every, metrics, work_dir, json, node } =
+        args;
+    let options = FollowOptions { bucket, keep, backup_every, metrics, work_dir };
     let log = Box::new(if json { log_as_json } else { log_as_text });
     follow(&target.place(), &node.endpoints(), &options, log, &stop_on_signal()?).await?;
     Ok(Outcome::Done)

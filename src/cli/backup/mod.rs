@@ -6,6 +6,7 @@ mod delete;
 mod follow;
 mod history;
 mod list;
+mod recover;
 mod restore;
 mod show;
 mod undo;
@@ -64,6 +65,14 @@ pub(super) enum BackupCommand {
     /// first. A restore that was interrupted continues when
     /// it is started again. The exit code is 0 only if everything is back.
     Restore(restore::RestoreArgs),
+    /// Bring the data of a lost cluster into a new one
+    ///
+    /// Each bucket comes from the end of its history or from the latest backup, whichever is newer. Keep the clients stopped
+    /// until it has ended. A recovery that was interrupted continues when it is started again.
+    #[command(
+        after_help = "Exit codes: 0 all is back; 1 failed; 2 wrong usage; 4 done, except the named buckets and keys"
+    )]
+    Recover(recover::RecoverBackupArgs),
     /// Delete backups with the files that no other backup uses, or the history of a bucket
     ///
     /// A deletion that was interrupted continues when it is started again.
@@ -84,6 +93,7 @@ pub(super) async fn run(command: BackupCommand) -> anyhow::Result<Outcome> {
         BackupCommand::Show(args) => show::run(args).await,
         BackupCommand::Verify(args) => verify::run(args).await,
         BackupCommand::Restore(args) => restore::run(args).await,
+        BackupCommand::Recover(args) => recover::run(args).await,
         BackupCommand::Delete(args) => delete::run(args).await,
     }
 }

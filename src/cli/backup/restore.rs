@@ -37,7 +37,7 @@ pub(crate) struct RestoreArgs {
     backup: Option<String>,
     /// Restore this moment of the history into empty buckets: RFC 3339, a local 13:05 or '2026-12-29 13:05', 90m for that
     /// long ago, or latest
-    #[arg(long, value_name = "TIME", conflicts_with_all = ["backup", "without", "only", "only_missing", "fresh"])]
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["backup", "without", "only", "fresh"])]
     at: Option<TimeArg>,
     /// With --at: leave out the buckets whose history has a gap at that time, or lacks a sound file
     #[arg(long, requires = "at", conflicts_with = "backup")]
@@ -58,7 +58,8 @@ pub(crate) struct RestoreArgs {
     /// Restore only the keys that have no value now
     #[arg(long)]
     only_missing: bool,
-    /// Leave the properties, indexes and limits of buckets as they are. --only-missing and --prefix do that too
+    /// Leave the properties, indexes and limits of buckets as they are. --prefix does that too, and so does --only-missing
+    /// unless --at brings a dropped bucket back
     #[arg(long)]
     keep_properties: bool,
     /// Create exact, document and grouped buckets although nodes are down, like `starling bucket create --accept-loss`
@@ -108,6 +109,7 @@ impl RestoreArgs {
             only: self.only,
             jobs: self.jobs,
             consistency: self.consistency,
+            is_recovery: false,
         }
     }
 }
@@ -115,8 +117,10 @@ impl RestoreArgs {
 pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     let target = args.target.place().open()?;
     let approve = async |RestorePlan { introduction, jobs }: RestorePlan<'_>| {
-        if args.dry_run {
-            preview(introduction, jobs, args.json)?;
+        if args.dry_run && args.json {
+            output::write_json(&json!({"dry_run": true, "buckets": planned_buckets(jobs)}))?;
+        } else if args.dry_run {
+            preview(introduction, jobs)?;
         } else if !args.yes && args.at.is_none() {
             obtain(introduction, jobs).await?;
         }
@@ -125,7 +129,17 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     let Some(end) = restore(&target, args.node.client()?, &args.options(), approve).await? else {
         return Ok(Outcome::Done);
     };
-    report(&args, &end)?;
+    if args.json {
+        output::write_json(&as_json(&end))?;
+    } else {
+        print(&end)?;
+    }
+    conclude(&args.options(), end)
+}
+
+/// Fails unless everything was restored.
+pub(super) fn conclude(options: &RestoreOptions, end: RestoreEnd) -> anyhow::Result<Outcome> {
+    check(options, &end)?;
     ensure!(
         end.lacks_replicas.is_empty(),
         "keys of {} may be missing, because --without leaves too few of their replicas",
@@ -137,17 +151,17 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     end.cleaned.map(|()| if end.is_whole { Outcome::Done } else { Outcome::Code(LEFT_OUT) })
 }
 
+pub(super) fn planned_buckets(jobs: &[BucketJob]) -> Map<String, Value> {
+    let describe = |job: &BucketJob| {
+        let properties = &job.properties.changes;
+        let plan = json!({"has_keys": job.holds_keys, "replaces": job.replaces(), "properties": properties});
+        (job.destination.to_string(), plan)
+    };
+    jobs.iter().map(describe).collect()
+}
+
 /// Shows what the restore would do.
-fn preview(introduction: &str, jobs: &[BucketJob], is_json: bool) -> anyhow::Result<()> {
-    if is_json {
-        let describe = |job: &BucketJob| {
-            let properties = &job.properties.changes;
-            let plan = json!({"has_keys": job.holds_keys, "replaces": job.replaces(), "properties": properties});
-            (job.destination.to_string(), plan)
-        };
-        let buckets = Map::from_iter(jobs.iter().map(describe));
-        return Ok(output::write_json(&json!({"dry_run": true, "buckets": buckets}))?);
-    }
+pub(super) fn preview(introduction: &str, jobs: &[BucketJob]) -> anyhow::Result<()> {
     let replaced = match replaced_buckets(jobs) {
         buckets if buckets.is_empty() => "replaces no present value".into(),
         buckets => format!("replaces the values or properties of {buckets}"),
@@ -206,40 +220,45 @@ fn render(jobs: &[BucketJob]) -> String {
     table.render()
 }
 
-/// Prints the result. Fails unless everything was restored.
-fn report(args: &RestoreArgs, end: &RestoreEnd) -> anyhow::Result<()> {
-    let RestoreEnd { name, moments, restored, .. } = end;
-    let seconds = end.took.as_secs_f64();
-    let Restored { buckets, failed } = restored;
-    let (keys, present) = (restored.sum(|it| it.keys), restored.sum(|it| it.present));
-    let (expired, refused) = (restored.sum(|it| it.expired), restored.sum(|it| it.refused));
-    let (deleted, differing) = (restored.sum(|it| it.deleted), restored.sum(|it| it.differing));
-    let origin = match moments {
-        Some(_) if name == "latest" => "history".into(),
-        Some(_) => format!("history at {name}"),
-        None => format!("backup {name}"),
-    };
-    if args.json {
-        output::write_json(&json!({
-            "name": name, "keys": keys, "present": present, "expired": expired, "refused": refused, "buckets": buckets,
-            "failed": failed, "seconds": seconds, "moments": moments.as_ref().map(times_of), "deleted": deleted, "differing": differing
-        }))?;
-    } else {
-        for (bucket, restored) in buckets {
-            let end = if failed.contains_key(bucket) { ", then it failed" } else { "" };
-            output::write_line(&format!(
-                "{bucket}: {}{end}",
-                counted(restored.keys, "key", "keys")
-            ))?;
-        }
-        let mut line =
-            format!("restored {} from {origin} in {seconds:.1} s", counted(keys, "key", "keys"));
-        line.extend(
-            (present > 0).then(|| format!("; {} there already", counted(present, "was", "were"))),
-        );
-        line.extend((expired > 0).then(|| format!("; {expired} expired since")));
-        output::write_line(&line)?;
+fn origin(end: &RestoreEnd) -> String {
+    match (&end.moments, &end.name) {
+        (Some(_), name) if name == "latest" => "history".into(),
+        (Some(_), name) => format!("history at {name}"),
+        (None, name) => format!("backup {name}"),
     }
+}
+
+pub(super) fn as_json(RestoreEnd { name, moments, restored, took, .. }: &RestoreEnd) -> Value {
+    json!({
+        "name": name, "keys": restored.sum(|it| it.keys), "present": restored.sum(|it| it.present),
+        "expired": restored.sum(|it| it.expired), "refused": restored.sum(|it| it.refused), "buckets": restored.buckets,
+        "failed": restored.failed, "seconds": took.as_secs_f64(), "moments": moments.as_ref().map(times_of),
+        "deleted": restored.sum(|it| it.deleted), "differing": restored.sum(|it| it.differing)
+    })
+}
+
+pub(super) fn print(end: &RestoreEnd) -> std::io::Result<()> {
+    let restored @ Restored { buckets, failed } = &end.restored;
+    for (bucket, restored) in buckets {
+        let end = if failed.contains_key(bucket) { ", then it failed" } else { "" };
+        output::write_line(&format!("{bucket}: {}{end}", counted(restored.keys, "key", "keys")))?;
+    }
+    let keys = counted(restored.sum(|it| it.keys), "key", "keys");
+    let mut line =
+        format!("restored {keys} from {} in {:.1} s", origin(end), end.took.as_secs_f64());
+    let present = restored.sum(|it| it.present);
+    line.extend(
+        (present > 0).then(|| format!("; {} there already", counted(present, "was", "were"))),
+    );
+    let expired = restored.sum(|it| it.expired);
+    line.extend((expired > 0).then(|| format!("; {expired} expired since")));
+    output::write_line(&line)
+}
+
+fn check(args: &RestoreOptions, end: &RestoreEnd) -> anyhow::Result<()> {
+    let restored @ Restored { failed, .. } = &end.restored;
+    let origin = origin(end);
+    let refused = restored.sum(|it| it.refused);
     let names: Vec<&str> = failed.keys().map(Bucket::as_str).collect();
     let shares = match args.only {
         Some(_) => ". If a bucket was dropped, or you drop it now, run ALL shares again",
@@ -257,7 +276,7 @@ fn report(args: &RestoreArgs, end: &RestoreEnd) -> anyhow::Result<()> {
             "starling: this was share {share}. The restore is complete once all shares have ended"
         );
     }
-    if keys + deleted + differing == 0 {
+    if restored.sum(|it| it.keys + it.deleted + it.differing) == 0 {
         warn_of_no_keys(args, &origin, restored);
     }
     Ok(())
@@ -268,7 +287,7 @@ fn times_of(moments: &BTreeMap<Bucket, Mark>) -> BTreeMap<&Bucket, Value> {
     moments.iter().map(|(bucket, mark)| (bucket, times(mark))).collect()
 }
 
-fn warn_of_no_keys(args: &RestoreArgs, origin: &str, restored: &Restored) {
+fn warn_of_no_keys(args: &RestoreOptions, origin: &str, restored: &Restored) {
     let (present, expired) = (restored.sum(|it| it.present), restored.sum(|it| it.expired));
     // The other shares, the histories or an earlier run may have all buckets.
     let has_no_part = (args.only.is_some() || args.without_history || args.at.is_some())

@@ -6,13 +6,14 @@ use clap::Args;
 use crate::client::NodeArgs;
 use crate::exit::Outcome;
 use crate::output::tell;
-use starling_admin::client::{json, read, send};
+use crate::site::list::join;
+use starling_admin::client::{json, problem, read, send};
 use starling_api::cluster::{ClusterView, NodeState, NodeView};
 use starling_api::status::Acknowledged;
 use starling_types::NodeId;
 
 /// Removes alarms from `cluster status` and the web page, once their cause is gone. An alarm that is raised again
-/// returns. All other warnings end with their cause.
+/// returns. Also ends the warning about a history that has stopped. All other warnings end with their cause.
 #[derive(Args, Debug)]
 pub(crate) struct AcknowledgeArgs {
     /// Only the alarms of this node [default: of all nodes that are up]
@@ -35,7 +36,12 @@ pub(crate) async fn run(args: AcknowledgeArgs) -> anyhow::Result<Outcome> {
     let has_alarms =
         |node: &&NodeView| node.status.as_ref().is_some_and(|it| !it.alarms.is_empty());
     let alarmed: Vec<&NodeView> = meant.into_iter().filter(has_alarms).collect();
-    if alarmed.is_empty() {
+    let stopped = cluster.history.as_ref().map_or(&[][..], |history| &history.stopped);
+    if args.only.is_none() && !stopped.is_empty() {
+        let response = send(args.node.client()?.request("DELETE", "/v1/histories")).await?;
+        ensure!(response.status.is_success(), problem(&response));
+        tell!("the cluster no longer expects a history of {}", join(stopped));
+    } else if alarmed.is_empty() {
         tell!("there is no alarm to acknowledge");
     }
     for node in alarmed {

@@ -145,7 +145,16 @@ fn properties(cluster: &ClusterView) -> String {
         None if cluster.feature_level >= DROPS_SINCE.get() => "last complete backup: none\n".into(),
         None => String::new(),
     };
-    backup + if cluster.declared_only { "only declared buckets take writes\n" } else { "" }
+    let history = cluster.history.as_ref().map(|history| {
+        format!(
+            "history of {}: {} old\n",
+            starling_admin::words::counted(history.buckets, "bucket", "buckets"),
+            span(history.age_seconds)
+        )
+    });
+    backup
+        + &history.unwrap_or_default()
+        + if cluster.declared_only { "only declared buckets take writes\n" } else { "" }
 }
 
 fn nodes(cluster: &ClusterView, colours: bool) -> String {

@@ -9,8 +9,8 @@ use crate::message::error::Code;
 /// The size at which a request body's description is truncated in the log.
 const MAX_BYTES: usize = 1_000;
 
-/// This route only plans a transition, so it is not logged.
-const CHANGES_NOTHING: &str = "/v1/cluster/plan";
+/// A POST to these routes only plans a transition, or repeats a report every few seconds. So it is not logged.
+const CHANGE_NOTHING: [&str; 2] = ["/v1/cluster/plan", "/v1/histories"];
 
 /// Logs a finished call if it is an update. Denied calls are logged by `access`.
 pub(crate) fn note(call: &Call<'_>, outcome: &'static str) {
@@ -19,7 +19,9 @@ pub(crate) fn note(call: &Call<'_>, outcome: &'static str) {
     let is_change = need.is_some_and(|need| need.is_noted()) && !call.head.method.is_safe();
     let was_refused =
         [Code::Unauthenticated, Code::Forbidden].iter().any(|it| it.name() == outcome);
-    if !is_change || was_refused || route.template == CHANGES_NOTHING {
+    let is_routine =
+        call.head.method == http::Method::POST && CHANGE_NOTHING.contains(&route.template);
+    if !is_change || was_refused || is_routine {
         return;
     }
     let who = call.caller.as_ref().map_or_else(|| "nobody known".to_owned(), ToString::to_string);

@@ -1,4 +1,4 @@
-//! `/v1/holds`, `/v1/checkpoints` and `/v1/backups`.
+//! `/v1/holds`, `/v1/checkpoints`, `/v1/backups` and `/v1/histories`.
 
 use http::{HeaderValue, Method};
 
@@ -6,8 +6,10 @@ use crate::message::answer::{self, Answer, no_content};
 use crate::message::error::{Code, Failure};
 use crate::message::query;
 use crate::request::app::{App, Call};
+use crate::request::body::RequestBody;
 use crate::request::checkpoints::Checkpoints;
-use starling_api::checkpoints::PIECE_BYTES;
+use crate::request::json;
+use starling_api::checkpoints::{HistoryReport, PIECE_BYTES};
 use starling_types::BackupId;
 
 /// `GET`, `PUT` and `DELETE /v1/holds/{id}`.
@@ -74,6 +76,32 @@ pub async fn file(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 pub async fn note_backup(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     app.service.note_backup().await?;
+    Ok(no_content())
+}
+
+/// `POST /v1/histories`.
+///
+/// # Errors
+/// `invalid-parameter`, `invalid-request`, `upgrade-unfinished`, `unavailable`, `not-ready`.
+pub async fn note_histories(
+    app: &App,
+    call: &mut Call<'_>,
+    body: &mut RequestBody<'_>,
+) -> Result<Answer, Failure> {
+    query::none(call.head.uri.query())?;
+    let HistoryReport { ages_ms } = json::parse(call, body).await?;
+    app.service.note_histories(Some(ages_ms)).await?;
+    Ok(no_content())
+}
+
+/// `DELETE /v1/histories`.
+///
+/// # Errors
+/// `invalid-parameter`, `upgrade-unfinished`, `unavailable`, `not-ready`.
+pub async fn forget_histories(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+    query::none(call.head.uri.query())?;
+    call.subject = Some("all histories".into());
+    app.service.note_histories(None).await?;
     Ok(no_content())
 }
 

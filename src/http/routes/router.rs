@@ -74,7 +74,7 @@ const SITE: &[Operation] = &[
 ];
 
 /// All routes.
-pub static ROUTES: [Route; 47] = [
+pub static ROUTES: [Route; 48] = [
     with_key(KeyForm::Raw, route("/v1/kv/{bucket}/{key}", RouteKind::Keys, KEY)),
     with_key(KeyForm::Base64, route("/v1/kv64/{bucket}/{key}", RouteKind::Keys, KEY)),
     route(
@@ -177,6 +177,16 @@ pub static ROUTES: [Route; 47] = [
         "/v1/backups",
         RouteKind::Cluster,
         &[(POST, TO_RULE, |app, call, _| Box::pin(checkpoints::note_backup(app, call)))],
+    ),
+    route(
+        "/v1/histories",
+        RouteKind::Cluster,
+        &[
+            (POST, TO_RULE, |app, call, body| {
+                Box::pin(checkpoints::note_histories(app, call, body))
+            }),
+            (DELETE, TO_RULE, |app, call, _| Box::pin(checkpoints::forget_histories(app, call))),
+        ],
     ),
     route(
         "/v1/sites",

@@ -61,6 +61,7 @@ import { credentials } from "./token.mjs";
  * @property {{wanted: number, partitions: number[]}} [copies]
  * @property {{wanted: number, partitions: number[]}[]} bucket_copies
  * @property {{finished: string, age_seconds: number} | null} [last_backup]
+ * @property {{age_seconds: number, stopped: string[]} | null} [history]
  */
 
 /**

@@ -29,11 +29,12 @@ const PULL_STATES = {
 };
 
 /** @param {import("./api.mjs").Cluster} cluster */
-export function showBackup({ last_backup: last }) {
+export function showBackup({ last_backup: last, history }) {
   fill(
     at("backup"),
-    sign(last && last.age_seconds < OLD_BACKUP_SECONDS ? "ok" : "warn"),
+    sign(last && last.age_seconds < OLD_BACKUP_SECONDS && !history?.stopped.length ? "ok" : "warn"),
     last ? ` The last backup ended ${span(last.age_seconds)} ago.` : " No backup is recorded.",
+    history ? ` The history is ${span(history.age_seconds)} old.` : "",
     make("small", {}, last ? clock(last.finished) : prose("Make one with `starling backup create`.")),
   );
 }

@@ -152,6 +152,7 @@ impl Topology {
             limits: Some(limits),
             declared_only: state.features.is_declared_only(),
             finished_drops: state.features.drops().finished(),
+            history: None,
             last_backup: state.features.last_backup_ms().map(|ms| LastBackupView {
                 finished: rfc3339(ms),
                 age_seconds: self.runtime.clock.wall_ms().saturating_sub(ms) / 1_000,

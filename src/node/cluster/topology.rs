@@ -15,8 +15,9 @@ use crate::operation::{
     ChangeRequest, ClusterPatch, OperationError, RecoverRequest, TopologyError,
 };
 use crate::view::PlanView;
+use starling_protocol::cluster::Features;
 use starling_protocol::cluster::{Change, ChangeError, ClusterState, Joiner, Role};
-use starling_types::{DROPS_SINCE, NodeId, UNASKED_SINCE};
+use starling_types::{Bucket, DROPS_SINCE, HISTORY_AGES_SINCE, NodeId, UNASKED_SINCE};
 
 /// The timeout for a candidate to describe itself.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -128,6 +129,32 @@ impl Topology {
         self.register
             .edit(|features| {
                 features.note_backup(now_ms);
+                Ok(())
+            })
+            .await
+    }
+
+    /// Has the cluster expect a history of these buckets too. With `None`, it no longer expects any.
+    pub async fn expect_histories(
+        &self,
+        buckets: Option<BTreeSet<Bucket>>,
+    ) -> Result<(), TopologyError> {
+        let layout = self.layout.serving()?;
+        if layout.state.features.level() < HISTORY_AGES_SINCE {
+            return Err(TopologyError::LevelTooLow("the cluster watches histories".into()));
+        }
+        let wanted = |features: &Features| {
+            let mut all =
+                buckets.as_ref().map_or_else(BTreeSet::new, |new| new | &features.histories());
+            all.retain(|bucket| features.feed(bucket).is_some());
+            all
+        };
+        if wanted(&layout.state.features) == layout.state.features.histories() {
+            return Ok(());
+        }
+        self.register
+            .edit(|features| {
+                features.set_histories(&wanted(features));
                 Ok(())
             })
             .await

@@ -411,6 +411,7 @@ impl Overview {
             files: look.files(),
             full: look.those(is_full),
             expired: look.expired_bytes(),
+            history: look.history(self.runtime.agreed_ms()),
             failing: look.those(|status| status.refuses_writes.is_some() && !is_full(status)),
             change: look.change(),
             filling: look.filling(),

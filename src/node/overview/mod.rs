@@ -9,6 +9,7 @@ mod copies;
 mod facts;
 mod files;
 mod groups;
+mod histories;
 mod leaders;
 mod own;
 mod verdict;
@@ -46,6 +47,7 @@ const MEMORY: Duration = Duration::from_secs(1);
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub struct Overview {
+    pub histories: histories::HistoryReports,
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -95,7 +97,8 @@ impl Overview {
     ) -> Self {
         let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
         Self {
-            started_ms: runtime.clock.wall_ms(),
+            started_ms: runtime.agreed_ms(),
+            histories: histories::HistoryReports::default(),
             begun: Instant::now(),
             alarms: Alarms::new(&runtime.metrics),
             copies: Counted::default(),

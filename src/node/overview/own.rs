@@ -106,6 +106,7 @@ impl Overview {
             files: Vec::new(),
             symptom: *self.runtime.symptom.lock(),
             expired: self.replica.most_expired(),
+            history_ages_ms: self.histories.ages_ms(),
         }
     }
 

@@ -50,6 +50,7 @@ impl Overview {
         };
         let facts = self.facts(&look);
         view.verdict = Some(verdict(&facts));
+        view.history = facts.history.clone();
         for node in &mut view.nodes {
             let is_needed = copies.left.without_quorum > 0
                 || copies.needed.contains(&node.id)

@@ -31,8 +31,8 @@ use starling_api::buckets::BucketContents;
 use starling_protocol::causality::{Context, ContextToken, SessionSeal};
 use starling_protocol::operation::{OperationError, WriteAnswer};
 use starling_types::{
-    AuthMode, Bucket, Epoch, InvitationId, Key, KeyPath, Limits, NodeId, RequestId, Serial,
-    SiteName, TokenId,
+    AuthMode, Bucket, Epoch, HISTORY_AGES_SINCE, InvitationId, Key, KeyPath, Limits, NodeId,
+    RequestId, Serial, SiteName, TokenId,
 };
 
 /// Runs some operations one per call, such as those on exact buckets, and all others as one batch. The results are in the
@@ -430,6 +430,23 @@ impl Service for Arc<Node> {
 
     fn note_backup(&self) -> BoxFuture<'_, Result<(), TopologyError>> {
         Box::pin(self.cluster.topology.note_backup())
+    }
+
+    fn note_histories(
+        &self,
+        ages_ms: Option<BTreeMap<Bucket, u64>>,
+    ) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(async move {
+            let layout = self.layout.serving()?;
+            let buckets = ages_ms.as_ref().map(|ages| ages.keys().cloned().collect());
+            // Below the level, an age would be sent to other nodes.
+            let features = &layout.state.features;
+            let is_watched = |bucket: &Bucket| {
+                features.level() >= HISTORY_AGES_SINCE && features.feed(bucket).is_some()
+            };
+            self.overview.histories.note(ages_ms.unwrap_or_default(), is_watched);
+            self.cluster.topology.expect_histories(buckets).await
+        })
     }
 
     fn invite(

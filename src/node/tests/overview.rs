@@ -363,3 +363,33 @@ async fn a_node_that_has_just_restarted_needs_no_warning() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn every_node_warns_of_a_history_that_has_stopped_also_after_a_restart() {
+    let mut world = World::new(3).started().await;
+    let bucket = path("b", "k").bucket;
+    let patch = crate::operation::BucketPatch { changes: Some(Some(true)), ..<_>::default() };
+    world.member(1).node.patch_bucket(bucket.clone(), patch).await.unwrap();
+    let code =
+        async |world: &World| world.member(2).node.overview().await.unwrap().verdict.unwrap().code;
+    let report = Some([(bucket.clone(), 3_000)].into());
+    for _ in 0..30 {
+        world.member(1).node.note_histories(report.clone()).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(5)).await;
+    }
+    assert_eq!(code(&world).await, "healthy");
+    let epoch = world.state(1).epoch;
+    world.member(3).node.note_histories(report).await.unwrap();
+    assert_eq!(world.state(3).epoch, epoch, "a report changes no cluster state");
+    for _ in 0..2 {
+        tokio::time::sleep(Duration::from_secs(100)).await;
+        assert_eq!(code(&world).await, "history-stopped");
+        for i in 1..=3 {
+            world.stop(i).await;
+        }
+        world.start(&[1, 2, 3]).await;
+    }
+    world.member(1).node.note_histories(None).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(100)).await;
+    assert_eq!(code(&world).await, "healthy");
+}

@@ -76,6 +76,8 @@ pub struct Status {
     pub symptom: Option<super::Symptom>,
     /// While the disk is full: the bucket whose expired values take the most space on the node, and their size.
     pub expired: Option<(Bucket, u64)>,
+    /// The age of each history that a follower has reported to this node, in ms.
+    pub history_ages_ms: Vec<(Bucket, u64)>,
 }
 
 /// The startup stage of a node that does not serve yet.
@@ -222,6 +224,7 @@ impl From<Tagged> for Status {
             files: fields.get(60).unwrap_or_default(),
             symptom: fields.get(61),
             expired: fields.get(62),
+            history_ages_ms: fields.get(63).unwrap_or_default(),
         }
     }
 }
@@ -287,6 +290,9 @@ impl From<Status> for Tagged {
         }
         if let Some(expired) = &status.expired {
             fields.set(62, expired);
+        }
+        if !status.history_ages_ms.is_empty() {
+            fields.set(63, &status.history_ages_ms);
         }
         fields
     }

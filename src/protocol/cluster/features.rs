@@ -50,6 +50,9 @@ const LAST_BACKUP: u32 = 26;
 /// Field number: the document buckets.
 const DOCUMENTS: u32 = 27;
 
+/// Field number: the buckets for which a follower has reported a history.
+const HISTORIES: u32 = 60;
+
 /// Tagged fields of the cluster state. At feature level 0 there are none, so the state has the format of release 0.1.0.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "Tagged", into = "Tagged")]
@@ -292,6 +295,17 @@ impl Features {
     /// When the last complete backup ended, in ms since 1970.
     pub fn last_backup_ms(&self) -> Option<u64> {
         self.fields.get(LAST_BACKUP)
+    }
+
+    /// The buckets that should have a history: a follower has reported one, and their changes are still on.
+    pub fn histories(&self) -> BTreeSet<Bucket> {
+        let mut buckets: BTreeSet<Bucket> = self.fields.get(HISTORIES).unwrap_or_default();
+        buckets.retain(|bucket| self.feed(bucket).is_some());
+        buckets
+    }
+
+    pub fn set_histories(&mut self, buckets: &BTreeSet<Bucket>) {
+        self.fields.set(HISTORIES, buckets);
     }
 
     /// Notes the end of a complete backup.

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::parts::{bytes, one_of, parameter, reply, with_errors};
+use super::parts::{bytes, json_body, one_of, parameter, reply, with_errors};
 use super::{Paths, operation, reading};
 
-/// `/v1/holds`, `/v1/checkpoints` and `/v1/backups`.
+/// `/v1/holds`, `/v1/checkpoints`, `/v1/backups` and `/v1/histories`.
 pub fn checkpoints() -> Paths {
     let holds = [
         "Check that a hold was not interrupted",
@@ -33,6 +33,7 @@ pub fn checkpoints() -> Paths {
         operation("operations", "noteBackup", summary, json!([parameter("RequestId")]), noted);
     vec![
         ("/v1/backups".into(), json!({"post": note})),
+        ("/v1/histories".into(), histories()),
         ("/v1/holds/{id}".into(), resource("Hold", holds)),
         ("/v1/checkpoints/{id}".into(), resource("Checkpoint", checkpoints)),
         ("/v1/checkpoints/{id}/{file}".into(), reading(file).into()),
@@ -67,4 +68,23 @@ fn id() -> Value {
 
 fn failing(response: Value) -> Value {
     with_errors(response, &[400, 404, 405, 429, 500, 503])
+}
+
+fn histories() -> Value {
+    let call = |id, summary, errors: &[u16]| {
+        let done = with_errors(json!({"204": {"description": "Done"}}), errors);
+        operation("operations", id, summary, json!([parameter("RequestId")]), done)
+    };
+    let mut report = call(
+        "reportHistories",
+        "Report how old the histories of buckets are",
+        &[400, 405, 408, 409, 413, 415, 429, 500, 503],
+    );
+    report["requestBody"] = json_body("HistoryReport");
+    let forget = call(
+        "forgetHistories",
+        "Stop expecting the histories that were reported",
+        &[400, 405, 409, 429, 500, 503],
+    );
+    json!({"post": report, "delete": forget})
 }

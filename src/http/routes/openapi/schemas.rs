@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use starling_api::batch::{Batch, BatchOperation, BatchResults};
 use starling_api::buckets::{BucketChange, BucketPatch, BucketView, BucketsView};
-use starling_api::checkpoints::{CheckpointView, HoldView};
+use starling_api::checkpoints::{CheckpointView, HistoryReport, HoldView};
 use starling_api::cluster::{ClusterPatch, ClusterView, RingView};
 use starling_api::edits::{EditBody, Edited};
 use starling_api::explain::ExplainView;
@@ -42,7 +42,7 @@ pub fn schemas() -> Value {
     let mut requests: SchemaGenerator = settings.clone().for_deserialize().into();
     define!(requests:
         Batch<'_>, BatchOperation<'_>, BucketChange, BucketPatch, ChangeRequest, NewInvitation, RecoverRequest, Redemption,
-        ClusterPatch, EditBody, LogChange, TokenPatch, TokenRequest, ReplicationRequest, SiteChange,
+        ClusterPatch, EditBody, LogChange, TokenPatch, TokenRequest, ReplicationRequest, SiteChange, HistoryReport,
     );
     let mut answers: SchemaGenerator = settings.for_serialize().into();
     define!(answers:

@@ -1,5 +1,6 @@
 //! The inputs of a verdict.
 
+use crate::view::HistoryView;
 use starling_peer::messages::{ExactTrouble, Resource, StartStage};
 use starling_protocol::index::{BuildState, DeclaredIndex};
 use starling_protocol::pull::{LinkNote, PullNote};
@@ -46,6 +47,7 @@ pub struct Facts {
     pub full: Vec<NodeId>,
     /// The bucket whose expired values take the most space on a disk that runs full.
     pub expired: Option<ExpiredBytes>,
+    pub history: Option<HistoryView>,
     /// Nodes whose disks fail or hang.
     pub failing: Vec<NodeId>,
     /// The running transition.

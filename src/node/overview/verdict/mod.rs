@@ -85,6 +85,7 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     troubles::too_few_nodes,
     troubles::repairing,
     troubles::not_compared,
+    troubles::history_stopped,
     certificates::expires,
     tokens::expires,
     troubles::overloaded,

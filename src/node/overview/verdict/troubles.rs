@@ -1,7 +1,7 @@
 //! Situations in which all data is safe, and someone should do something.
 
 use super::losses::are_emptied_to_blame;
-use super::words::{are, count, list, size};
+use super::words::{are, count, list, size, span};
 use super::{ExpiredBytes, Facts, Finding, TOO_FEW};
 use crate::view::Severity;
 use starling_types::NodeId;
@@ -68,6 +68,25 @@ pub fn name_expired(finding: Finding, facts: &Facts) -> Finding {
         " With --yes, this command frees them now, but it also deletes the bucket's live keys{everywhere}."
     );
     finding.advise("Expired values", &text, Some(format!("starling bucket clear {bucket}")))
+}
+
+pub fn history_stopped(facts: &Facts) -> Option<Finding> {
+    let history = facts.history.as_ref().filter(|history| !history.stopped.is_empty())?;
+    let act = format!(
+        "The history of {} has stopped: see whether its follower runs.",
+        list(&history.stopped, "and")
+    );
+    let why = format!(
+        "The latest moment is at least {} old. Later mistakes can't be undone, and a lost cluster would lack later writes.",
+        span(history.age_seconds)
+    );
+    let finding = Finding::new(Severity::Warn, "history-stopped", facts.data(), act).because(why);
+    let finding = finding.advise("Look at", "The log of `starling backup follow`. It needs a token with the right admin to report to the cluster.", None);
+    Some(finding.advise(
+        "It was stopped for good",
+        "The cluster then expects no history until a follower reports one.",
+        Some("starling cluster acknowledge".into()),
+    ))
 }
 
 pub fn node_down(facts: &Facts) -> Option<Finding> {

@@ -3,8 +3,10 @@
 mod beside_clients;
 mod faults;
 mod following;
+mod model;
 mod overlapping;
 mod recovering;
+mod service;
 mod undoing;
 
 use std::fs;

@@ -1,0 +1,90 @@
+//! `starling backup recover`.
+
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use clap::Args;
+use serde_json::{Map, json};
+
+use super::restore::{as_json, conclude, planned_buckets, preview, print};
+use super::{ClusterChoice, TargetArgs};
+use crate::client::NodeArgs;
+use crate::exit::Outcome;
+use crate::output;
+use starling_backup::contents::BackupPart;
+use starling_backup::restore::{RestoreOptions, RestorePlan, recover};
+
+#[derive(Args, Debug)]
+pub(crate) struct RecoverBackupArgs {
+    #[command(flatten)]
+    target: TargetArgs,
+
+    #[command(flatten)]
+    choice: ClusterChoice,
+
+    /// Leave out the histories that lack a sound file
+    #[arg(long)]
+    partial: bool,
+
+    /// Let the backup replace the values of buckets that have keys, such as those of an interrupted run
+    #[arg(long)]
+    yes: bool,
+
+    /// Check the files, show which buckets would come back, and write nothing
+    #[arg(long)]
+    dry_run: bool,
+
+    /// Where the progress and the files from S3 are kept meanwhile [default: ~/.cache]
+    #[arg(long, value_name = "DIR")]
+    work_dir: Option<PathBuf>,
+
+    /// Write the result as JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+pub(super) async fn run(args: RecoverBackupArgs) -> anyhow::Result<Outcome> {
+    let options = RestoreOptions {
+        cluster: args.choice.cluster,
+        partial: args.partial,
+        part: BackupPart { work_dir: args.work_dir, ..BackupPart::default() },
+        ..RestoreOptions::default()
+    };
+    let mut planned = Map::new();
+    let approve = async |RestorePlan { introduction, jobs }: RestorePlan<'_>| {
+        planned.extend(planned_buckets(jobs));
+        if args.dry_run && !args.json {
+            preview(introduction, jobs)?;
+        }
+        let used = jobs.iter().filter(|job| job.holds_keys && job.replaces_values);
+        let used = Vec::from_iter(used.map(|job| job.destination.as_str())).join(", ");
+        ensure!(
+            used.is_empty() || args.yes || args.dry_run,
+            "the backup was not restored, because there are keys in {used}. Stop the clients. --yes then replaces the values \
+             that the backup has, and keeps the other keys"
+        );
+        Ok(!args.dry_run)
+    };
+    let ends =
+        recover(&args.target.place().open()?, args.node.client()?, &options, approve).await?;
+    if args.json {
+        let restores = Vec::from_iter(ends.iter().map(as_json));
+        output::write_json(
+            &json!({"dry_run": args.dry_run, "buckets": planned, "restores": restores}),
+        )?;
+    }
+    let options = RestoreOptions { without_history: true, ..options };
+    let mut outcome = Outcome::Done;
+    for end in ends {
+        if !args.json {
+            print(&end)?;
+        }
+        if let code @ Outcome::Code(_) = conclude(&options, end)? {
+            outcome = code;
+        }
+    }
+    Ok(outcome)
+}
