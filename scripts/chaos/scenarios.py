@@ -8,6 +8,7 @@ from functools import partial
 
 from .calls import Response, until
 from .faults import Aim, join
+from .history import history
 from .lab import Lab, NotProvedError, names
 from .operators import EXACT, ORDINARY, Operator
 
@@ -193,4 +194,5 @@ SCENARIOS: dict[str, Scenario] = {
         )
         for phase in ("prepare", "switch", "finish")
     },
+    "history": (history, history.__doc__ or ""),
 }

@@ -44,7 +44,7 @@ is_clean() {
 }
 
 expect 0 'the operator runs: starling cluster apply --replace node-1=node-1' --scenario two-disks "${GENTLE[@]}"
-for scenario in repeated-write becoming-exact dead-link leavers-die split-in-{prepare,switch,finish}; do
+for scenario in repeated-write becoming-exact dead-link leavers-die split-in-{prepare,switch,finish} history; do
     expect 0 Sound --scenario "$scenario" "${GENTLE[@]}"
 done
 expect 0 Sound --duration 2m "${GENTLE[@]}"
