@@ -80,8 +80,10 @@ enum DecimalMarkArg {
 enum EscapeArg {
     /// As two quotes. A backslash is an ordinary character
     None,
-    /// As \", and a backslash as \\
+    /// As \", and a backslash as \\, like DSBulk
     Backslash,
+    /// As \", a line break as \\n, and a backslash as \\\\, like cqlsh
+    Cqlsh,
 }
 
 impl ImportArgs {
@@ -110,6 +112,7 @@ impl ImportArgs {
             escape: self.escape.map(|escape| match escape {
                 EscapeArg::None => Escape::None,
                 EscapeArg::Backslash => Escape::Backslash,
+                EscapeArg::Cqlsh => Escape::Cqlsh,
             }),
         }
     }

@@ -406,4 +406,19 @@ async fn the_json_of_etcdctl_is_imported_under_its_decoded_keys() {
     }
     node.import(2, response(&keys), &["--key", "key"]).await.assert_says("leave out --key");
     node.import(1, response(&keys[1..]), &[]).await.assert_says("--keys-only");
+    let page = response(&keys[..1]).replace(r#""count":1"#, r#""count":3"#);
+    node.import(1, &page, &[]).await.assert_says("lacks 2 keys");
+    assert_eq!(node.import(0, page + &response(&keys), &[]).await.keys(), "/web/port|_w");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_line_breaks_and_backslashes_of_cqlsh_come_back() {
+    let mut node = Importer::start().await;
+    let plain = concat!("id,v\n", r"1,a\\nb\\x01", "\n", r"2,C:\\\\new", "\n");
+    for table in [plain.to_owned(), format!("{plain}{}\n", r#"3,"a, \"b\"""#)] {
+        node.import(0, &table, BY_ID).await.assert_says("--escape cqlsh");
+        let named = node.import(0, &table, &["--key", "id", "--escape", "cqlsh"]).await;
+        assert_eq!(named.row("1")["v"], "a\nb\u{1}");
+        assert_eq!(named.row("2")["v"], r"C:\new");
+    }
 }

@@ -17,6 +17,9 @@ pub(super) struct EtcdResponse {
     /// Missing if there are no keys.
     #[serde(default)]
     kvs: Vec<EtcdKey>,
+    /// How many keys the range has.
+    #[serde(default)]
+    count: usize,
 }
 
 #[derive(Debug, Deserialize)]
@@ -37,8 +40,13 @@ pub(super) struct EtcdKey {
 }
 
 impl EtcdResponse {
-    /// The entries of a response that begins at `place`.
-    pub(super) fn entries(self, place: Place) -> anyhow::Result<Vec<FoundEntry>> {
+    /// The entries of a response that begins at `place`. Only the last of several pages has to end the range.
+    pub(super) fn entries(self, place: Place, is_last: bool) -> anyhow::Result<Vec<FoundEntry>> {
+        ensure!(
+            !is_last || self.count <= self.kvs.len(),
+            "the file lacks {} keys: run etcdctl without --limit and --count-only. To import this part, use the lines of jq -c '.kvs[]'",
+            self.count - self.kvs.len()
+        );
         // Importing such a list would replace all values with empty ones.
         ensure!(
             self.kvs.is_empty() || self.kvs.iter().any(|key| !key.value.is_empty()),

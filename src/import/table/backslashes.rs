@@ -14,17 +14,42 @@ pub enum Escape {
     None,
     /// As \", and a backslash as \\
     Backslash,
+    /// Like `Backslash`, but the text was escaped once before that
+    Cqlsh,
 }
 
-/// The first line that has `\"`.
-pub(super) fn first_escaped_quote(mut input: Input) -> io::Result<Option<u64>> {
+/// Takes back the escapes that `cqlsh` puts into a text before it writes it as a cell.
+pub(super) fn text_of_cqlsh(cell: &str) -> String {
+    let mut text = String::with_capacity(cell.len());
+    let mut rest = cell;
+    while let Some((before, after)) = rest.split_once('\\') {
+        let code = || u8::from_str_radix(after.get(1..3)?, 16).ok();
+        let (meant, length) = match after.as_bytes().first() {
+            Some(b'\\') => ('\\', 1),
+            Some(b'n') => ('\n', 1),
+            Some(b'r') => ('\r', 1),
+            Some(b't') => ('\t', 1),
+            Some(b'x') => code().map_or(('\\', 0), |code| (char::from(code), 3)),
+            _ => ('\\', 0),
+        };
+        text.push_str(before);
+        text.push(meant);
+        rest = &after[length..];
+    }
+    text + rest
+}
+
+/// The first line that has a backslash before this character.
+pub(super) fn first_escaped(mut input: Input, character: u8) -> io::Result<Option<u64>> {
     let mut lines = Lines::default();
     let mut is_after_backslash = false;
     loop {
         let bytes = input.fill_buf()?;
         let Some(last) = bytes.last() else { return Ok(None) };
-        let is_split = is_after_backslash && bytes[0] == b'"';
-        if let Some(at) = is_split.then_some(0).or_else(|| memchr::memmem::find(bytes, b"\\\"")) {
+        let is_split = is_after_backslash && bytes[0] == character;
+        if let Some(at) =
+            is_split.then_some(0).or_else(|| memchr::memmem::find(bytes, &[b'\\', character]))
+        {
             lines.pass(&bytes[..at]);
             return Ok(Some(lines.next()));
         }
@@ -141,7 +166,7 @@ mod tests {
             let read = io::read_to_string(Unescaped::new(input, b',')).expect("read");
             assert_eq!(read, "\"id\", \"a\\\"\r\n\"\"\"b\",\"c\\\"\n", "{bytes}");
             let later = io::BufReader::with_capacity(bytes, &b"a\\\r\n\"\nb\\\""[..]);
-            assert_eq!(first_escaped_quote(Box::new(later)).expect("read"), Some(3), "{bytes}");
+            assert_eq!(first_escaped(Box::new(later), b'"').expect("read"), Some(3), "{bytes}");
         }
     }
 }

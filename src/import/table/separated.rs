@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail};
 use csv::{ReaderBuilder, StringRecord};
 
-use super::backslashes::{Escape, Unescaped, first_escaped_quote};
+use super::backslashes::{Escape, Unescaped, first_escaped, text_of_cqlsh};
 use super::layout::Layout;
 use super::separated_cells::Cells;
 use super::typed::{ColumnTypes, TableKind};
@@ -149,21 +149,29 @@ fn named_separator(text: &Text) -> anyhow::Result<Option<u8>> {
 impl Written {
     /// Chooses backslashes only if the file is no standard CSV. Warns if it can be read in both ways.
     fn guess_escape(&self, notes: &mut Vec<String>) -> anyhow::Result<Escape> {
-        let line = first_escaped_quote(self.text.read()?).context("can't read the file")?;
-        let Some(line) = line else { return Ok(Escape::None) };
+        let first =
+            |character| first_escaped(self.text.read()?, character).context("can't read the file");
+        let quote = first(b'"')?.map(|line| format!("line {line} has \\\""));
+        let backslash = first(b'\\')?.map(|line| format!("line {line} has \\\\"));
+        let Some(found) = quote.as_ref().or(backslash.as_ref()) else { return Ok(Escape::None) };
         let is_readable =
             |escape| anyhow::Ok(Self { escape, ..self.clone() }.rows()?.all(|row| row.is_ok()));
         if !is_readable(Escape::Backslash)? {
             return Ok(Escape::None);
         }
         if is_readable(Escape::None)? {
-            notes.push(format!("warning: line {line} has \\\", and its backslash is kept. If \\\" stands for a quote, as with \
-                 Cassandra's tools, import again with --escape backslash. --escape none ends this warning"));
+            notes.push(format!(
+                "warning: {found}, and backslashes are kept. If the file is from Cassandra, import again with --escape cqlsh, \
+                 or for DSBulk with --escape backslash. --escape none ends this warning"
+            ));
             return Ok(Escape::None);
         }
         notes.push(
             "\\\" is read as a quote, and \\\\ as a backslash, as with --escape backslash".into(),
         );
+        notes.extend(backslash.map(|found| {
+            format!("warning: {found}. If the file is from cqlsh, which escapes text twice, import again with --escape cqlsh")
+        }));
         Ok(Escape::Backslash)
     }
 
@@ -172,7 +180,7 @@ impl Written {
         if self.has_separator_line {
             input.read_until(b'\n', &mut Vec::new()).context("can't read the file")?;
         }
-        if self.escape == Escape::Backslash {
+        if self.escape != Escape::None {
             input = Box::new(BufReader::new(Unescaped::new(input, self.separator)));
         }
         Ok(Cells::new(input, self.separator, 1 + u64::from(self.has_separator_line)))
@@ -183,11 +191,16 @@ impl Written {
         builder.delimiter(self.separator).flexible(true).has_headers(false);
         let mut reader = builder.from_reader(self.cells()?);
         let mut cells = StringRecord::new();
+        let escape = self.escape;
         let mut next = move || {
             let is_row = reader.read_record(&mut cells)?;
             let place = cells.position().map_or(0, csv::Position::byte);
             let place = Place::Line(reader.get_ref().line_of(place));
-            anyhow::Ok(is_row.then(|| Row { place, cells: cells.clone() }))
+            let cells = match escape {
+                Escape::Cqlsh => cells.iter().map(text_of_cqlsh).collect(),
+                Escape::None | Escape::Backslash => cells.clone(),
+            };
+            anyhow::Ok(is_row.then_some(Row { place, cells }))
         };
         Ok(Box::new(std::iter::from_fn(move || next().transpose())))
     }
