@@ -26,7 +26,7 @@ impl SavedIndexes {
     pub async fn drop_unique(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         let drops = unique_drops(&client.get_patiently(&format!("/v1/buckets/{bucket}")).await?);
         send(client, bucket, &drops).await.context(
-            "its unique indexes can't be dropped (--keep-properties restores only its keys)",
+            "its unique indexes can't be dropped (`backup restore --keep-properties` restores only its keys)",
         )?;
         for name in drops.keys().filter(|name| !self.properties["indexes"][name].is_null()) {
             note!(

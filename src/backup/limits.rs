@@ -58,7 +58,7 @@ impl SavedLimits {
             return Ok(false);
         }
         json_of(&response)
-            .context("its limits can't be removed (--keep-properties restores only its keys)")?;
+            .context("its limits can't be removed (`backup restore --keep-properties` restores only its keys)")?;
         Ok(true)
     }
 

@@ -301,8 +301,9 @@ async fn change(
 ) -> anyhow::Result<()> {
     let answer = send_between_transitions(client, bucket, request).await?;
     ensure!(answer.header("starling-error") != Some("bucket-not-empty"), OtherKind(bucket.clone()));
-    let wanted = json_of(&answer)
-        .context("its properties can't be set (--keep-properties restores only its keys)")?;
+    let wanted = json_of(&answer).context(
+        "its properties can't be set (`backup restore --keep-properties` restores only its keys)",
+    )?;
     if answer.status == StatusCode::ACCEPTED {
         wait_for_transition(client, bucket).await?;
         ensure!(

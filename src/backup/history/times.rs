@@ -10,7 +10,7 @@ use chrono::{
 
 use starling_types::Ttl;
 
-const FORMS: &str = "a time is like 2026-12-29T13:05:00Z, '2026-12-29 13:05:30 UTC', a local 13:05 or 'yesterday 13:05', 90m for that long ago, now, or latest";
+const FORMS: &str = "a time is like 2026-12-29T13:05:00Z, '2026-12-29 13:05:30 UTC', a local 13:05 or 'yesterday 13:05', 90m for that long ago, now, or latest. Seconds since 1970 need an @ before them";
 
 /// Where `chrono` looks for a zone's name.
 const ZONE_FOLDERS: [&str; 4] =
@@ -71,9 +71,12 @@ impl FromStr for TimeArg {
     }
 }
 
-/// Reads a date of HTTP, the output of `date -u`, or `@` with the seconds since 1970.
+/// Reads a date of HTTP, the output of `date -u` or `date -R`, a backup's name, or `@` with the seconds since 1970.
 fn written_by_program(text: &str) -> Option<DateTime<Utc>> {
-    ["%a, %d %b %Y %T gmt", "%a %b %e %T utc %Y", "@%s%.f"]
+    if let Ok(time) = DateTime::parse_from_str(text, "%a, %d %b %Y %T %z") {
+        return Some(time.to_utc());
+    }
+    ["%a, %d %b %Y %T gmt", "%a %b %e %T utc %Y", "%Ft%H%M%S%.fz", "@%s%.f"]
         .into_iter()
         .find_map(|form| NaiveDateTime::parse_from_str(text, form).ok())
         .map(|time| time.and_utc())
@@ -178,6 +181,8 @@ mod tests {
             ("Thu, 01 Jan 1970 00:01:02 GMT", TimeArg::Absolute(62_000)),
             ("Thu Jan  1 00:01:02 UTC 1970", TimeArg::Absolute(62_000)),
             ("@1798549500", TimeArg::Absolute(1_798_549_500_000)),
+            ("Thu, 01 Jan 1970 01:01:02 +0100", TimeArg::Absolute(62_000)),
+            ("1970-01-01T000102.345Z", TimeArg::Absolute(62_345)),
             ("@62.345", TimeArg::Absolute(62_345)),
             ("1h30m", TimeArg::AgoMs(5_400_000)),
             ("90m ago", TimeArg::AgoMs(5_400_000)),

@@ -453,7 +453,7 @@ impl Restoring<'_> {
             return Ok(Replacing::Everything);
         }
         // A moment is restored into an empty bucket, so a value that differs is a client's later write.
-        if continues {
+        if continues || (self.options.only_missing && self.options.at.is_some()) {
             return Ok(Replacing::Continuing {
                 revives: self.options.with_deleted || self.options.only_missing,
             });

@@ -63,6 +63,9 @@ pub(super) async fn mind_histories(
         (true, _) => {}
         (false, true) => {
             contents.buckets.retain(|bucket, _| !newer.contains(bucket));
+            if options.is_recovery {
+                return Ok(());
+            }
             note!(
                 target,
                 "leaving out the buckets with a newer history, which `--bucket NAME --at latest` restores: {names}"

@@ -171,7 +171,7 @@ impl Omission {
             ),
             (Self::Outdated(name), _) => format!("its history ends before the backup {name}"),
             (Self::Ended, _) => format!(
-                "it had been dropped, or its changes were off. `--bucket {} --at latest` restores the end of its history",
+                "it had been dropped, or its changes were off. `starling backup restore` with `--bucket {} --at latest` restores the end of its history",
                 timeline.history.bucket
             ),
             (Self::NotBegun, Some(first)) => format!(
@@ -238,6 +238,18 @@ async fn find<'a>(
         };
         let age = span(clock.now_ms().saturating_sub(moment.mark.ended_ms) / 1_000);
         note!(target, "{bucket}: using the moment {}, {age} ago", moment.describe(at_ms));
+        let earlier_runs = &timeline.files[..timeline.run_start(moment.point.file)];
+        if let Some(span) = earlier_runs.iter().rev().find_map(|file| file.name.span())
+            && options.only_missing
+            && at_ms.is_none()
+            && !options.is_recovery
+        {
+            let time = shown_time(span.until_ms);
+            note!(
+                target,
+                "warning: {bucket} was copied again after {time}. If it was dropped then, use `--at {time}` instead"
+            );
+        }
         let file = timeline.files[moment.point.file].name;
         let defaults = json!({"n": moment.default_n});
         let files = (moment.point.file + 1 - timeline.run_start(moment.point.file)) as u64;
@@ -259,6 +271,11 @@ impl Restoring<'_> {
     /// Says how to get the keys that were left out.
     fn tell_of_lacking(&self, jobs: &[BucketJob], restored: &Restored) {
         let RestoreSource::History(buckets) = &self.source else { return };
+        let how = if self.options.is_recovery {
+            "run `starling backup restore` with"
+        } else {
+            "replace --at and any --bucket in the command with"
+        };
         for BucketJob { source, destination, .. } in jobs {
             let Some(counts) = restored.buckets.get(destination) else { continue };
             let moment = shown_time(buckets[source].moment.mark.ended_ms);
@@ -281,7 +298,7 @@ impl Restoring<'_> {
             for (keys, why, flag) in reasons.into_iter().filter(|(keys, ..)| *keys > 0) {
                 note!(
                     self.client,
-                    "{destination} LACKS {} that {why} replace --at and any --bucket in the command with \
+                    "{destination} LACKS {} that {why} {how} \
                      `--bucket {source} --at {moment}{flag}`. To use the bucket as it is, only run \
                      `starling bucket set {destination} --changes true`",
                     counted(keys, "key", "keys")
@@ -306,15 +323,18 @@ impl Restoring<'_> {
         BucketJob { source, destination, .. }: &BucketJob,
     ) -> anyhow::Result<()> {
         let saved = self.source.properties(source);
+        // The file of an earlier attempt would lack the keys that were written since.
+        let file = format!("{destination}-{}.ndjson", self.clock.now_ms());
         ensure!(
             is_same_kind(
                 &self.client.bucket_view(destination).await?,
                 saved.own.unwrap_or(saved.defaults)
             ),
             "nothing was restored, because {destination} has keys, and differs from the saved bucket in exact, documents or \
-             group_by. To keep both its old and its new keys: 1. Stop its clients. 2. Run `starling export {destination} \
-             {destination}-new.ndjson`. 3. Run `starling bucket drop {destination} --yes`. 4. Run this command again. 5. Run \
-             `starling import {destination} {destination}-new.ndjson`. 6. Start the clients"
+             group_by. To keep both its old and its new keys: 1. Stop its clients. 2. Run `starling export {destination} {file}`. \
+             3. If that has succeeded, run `starling bucket drop {destination} --yes`. 4. Run this command again, without --dry-run. \
+             5. Run `starling import {destination} {file}`. If it refuses keys, import the file into an unused bucket, correct them \
+             there, and export that one. 6. Start the clients"
         );
         Ok(())
     }
@@ -370,6 +390,12 @@ impl Restoring<'_> {
                 _ => left.push(job),
             }
         }
+        ensure!(
+            used.is_empty() || !self.options.is_recovery,
+            "nothing was restored, because there are keys in {}. If an earlier `recover` has ended with exit code 0, all is back. \
+             Otherwise stop the clients, and add --yes: these keys stay, and the others are restored",
+            used.join(", ")
+        );
         ensure!(
             used.is_empty(),
             "nothing was restored, because there are keys in {}, and a restore deletes none. To continue an interrupted \

@@ -2,25 +2,28 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
+use tokio_util::sync::CancellationToken;
 
 use super::past::PastEnd;
 use super::{RestoreEnd, RestoreOptions, RestorePlan, past, restore};
+use crate::create::{CreateOptions, create};
 use crate::history::times::TimeArg;
 use crate::target::BackupTarget;
-use starling_admin::client::Client;
+use starling_admin::client::Endpoints;
 use starling_admin::errors::WrongUsage;
 use starling_admin::note;
 use starling_api::cluster::ClusterView;
 
 /// Runs the restores of the histories and of the backup, each if `approve` returns true for its plan. Stops after one that
-/// has failed. `options` must name neither a source nor a part.
+/// has failed. `options` must name neither a source nor a part. Its `only_missing` applies to the histories.
 pub async fn recover(
     target: &BackupTarget,
-    client: Client,
+    nodes: &Endpoints,
     options: &RestoreOptions,
     mut approve: impl AsyncFnMut(RestorePlan<'_>) -> anyhow::Result<bool>,
 ) -> anyhow::Result<Vec<RestoreEnd>> {
+    let client = nodes.client()?;
     let own: ClusterView = client.get_patiently("/v1/cluster").await?;
     let cluster = choose_cluster(target, options.cluster.as_deref(), &own.cluster_id).await?;
     let backup = target.latest_complete(&cluster).await?;
@@ -29,7 +32,7 @@ pub async fn recover(
     if target.histories().await?.iter().any(|history| history.cluster == cluster) {
         let options = RestoreOptions {
             at: Some(TimeArg::Latest),
-            cluster: Some(cluster),
+            cluster: Some(cluster.clone()),
             is_recovery: true,
             ..options.clone()
         };
@@ -46,8 +49,13 @@ pub async fn recover(
     }
     match backup {
         Some((name, _)) => {
-            let options =
-                RestoreOptions { backup: Some(name), without_history: true, ..options.clone() };
+            let options = RestoreOptions {
+                backup: Some(name),
+                without_history: true,
+                only_missing: false,
+                is_recovery: true,
+                ..options.clone()
+            };
             ends.extend(restore(target, client, &options, &mut approve).await?);
         }
         None => note!(
@@ -56,13 +64,27 @@ pub async fn recover(
             target.name
         ),
     }
+    if ends.is_empty() || ends.iter().any(|end| !end.restored.failed.is_empty()) {
+        return Ok(ends);
+    }
+    if cluster != own.cluster_id && target.latest_complete(&own.cluster_id).await?.is_some() {
+        back_up_again(target, nodes).await?;
+    }
     // Until now, a repeated command has needed this folder to skip the histories.
-    if let Some(workspace) =
-        unfinished.filter(|_| ends.iter().all(|end| end.restored.failed.is_empty()))
-    {
+    if let Some(workspace) = unfinished {
         workspace.remove()?;
     }
     Ok(ends)
+}
+
+/// Makes a backup of the new cluster. Otherwise its almost empty one would count as recent, and a second recovery would take it.
+async fn back_up_again(target: &BackupTarget, nodes: &Endpoints) -> anyhow::Result<()> {
+    note!(target, "making a backup, because the new cluster's latest one lacks the recovered keys");
+    let options = CreateOptions { partial: false, only: None, jobs: 2, tells_cluster: true };
+    let created = create(target, nodes, &options, &CancellationToken::new()).await;
+    created.map(drop).context(
+        "the buckets are restored, but their backup has failed, so run `starling backup create`",
+    )
 }
 
 /// The id of the lost cluster. The new one may have a history or a backup already.

@@ -195,6 +195,14 @@ impl UndoOptions {
             is_same_kind(&present, &from.properties),
             "{bucket} was dropped, or has become another kind of bucket. `{restore}` brings it back"
         );
+        let spans_reset = moments.timeline.run_start(moments.to.point.file) > from.point.file;
+        if spans_reset && present.changes && present.last_drop.is_some() {
+            note!(
+                client,
+                "warning: {bucket} may have been dropped between the two times. The undo deletes the keys that were created \
+                 since then, and `{restore}` keeps them"
+            );
+        }
         let switch_on = format!("starling bucket set {bucket} --changes true");
         match present.changes {
             true => Ok(()),

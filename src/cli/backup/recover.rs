@@ -26,7 +26,7 @@ pub(crate) struct RecoverBackupArgs {
     #[arg(long)]
     partial: bool,
 
-    /// Let the backup replace the values of buckets that have keys, such as those of an interrupted run
+    /// Go on although buckets have keys. A history then adds the missing keys, and the backup replaces the values that it has
     #[arg(long)]
     yes: bool,
 
@@ -50,6 +50,7 @@ pub(super) async fn run(args: RecoverBackupArgs) -> anyhow::Result<Outcome> {
     let options = RestoreOptions {
         cluster: args.choice.cluster,
         partial: args.partial,
+        only_missing: args.yes,
         part: BackupPart { work_dir: args.work_dir, ..BackupPart::default() },
         ..RestoreOptions::default()
     };
@@ -69,14 +70,14 @@ pub(super) async fn run(args: RecoverBackupArgs) -> anyhow::Result<Outcome> {
         Ok(!args.dry_run)
     };
     let ends =
-        recover(&args.target.place().open()?, args.node.client()?, &options, approve).await?;
+        recover(&args.target.place().open()?, &args.node.endpoints(), &options, approve).await?;
     if args.json {
         let restores = Vec::from_iter(ends.iter().map(as_json));
         output::write_json(
             &json!({"dry_run": args.dry_run, "buckets": planned, "restores": restores}),
         )?;
     }
-    let options = RestoreOptions { without_history: true, ..options };
+    let options = RestoreOptions { without_history: true, only_missing: false, ..options };
     let mut outcome = Outcome::Done;
     for end in ends {
         if !args.json {

@@ -77,10 +77,19 @@ async fn one_service_protects_a_cluster_and_one_command_brings_it_back() {
     new.backup(0, "create").await;
     new.backup(0, "recover --dry-run").await;
     assert_eq!(new.values("plain").await, json!({}));
-    new.backup(0, "recover").await;
+    new.put("followed/early", json!(3)).await;
+    assert!(new.backup(1, "recover").await.1.contains("add --yes"));
+    new.backup(0, "recover --yes").await;
     assert_eq!(
         [new.values("plain").await, new.values("followed").await],
-        [json!({"k": 1}), json!({"k": 2})]
+        [json!({"k": 1}), json!({"k": 2, "early": 3})]
     );
-    assert!(new.backup(1, "recover --yes").await.1.contains("there are keys in followed"));
+    assert!(new.backup(1, "recover").await.1.contains("there are keys in followed"));
+    // A repeat takes no restored key for somebody else's.
+    new.backup(0, "restore --bucket followed --at latest --only-missing").await;
+
+    let third = Site { target: site.target.clone(), ..Site::start(1, &[]).await };
+    let id = new.shell.json("cluster status").await["cluster_id"].as_str().unwrap().to_owned();
+    third.backup(0, &format!("recover --cluster {id}")).await;
+    assert_eq!(third.values("plain").await, json!({"k": 1}));
 }
