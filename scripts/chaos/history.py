@@ -1,4 +1,4 @@
-"""The scenario with a history: the follower has to outlast faults, and an undo and a restore have to be right."""
+"""The scenario with a history: a follower outlasts faults, and then an undo and a restore are checked."""
 
 import time
 

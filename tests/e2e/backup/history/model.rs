@@ -103,15 +103,17 @@ impl Run {
 
     /// Starts a command, and kills it at a random moment unless it has ended by then.
     async fn interrupt(&mut self, line: &str) {
-        let mut command = self.site.shell.command(&self.site.with_target(line)).spawn().unwrap();
+        let mut command =
+            self.site.shell.command(&self.site.with_target(line)).spawn().expect("it starts");
         sleep(Duration::from_millis(self.random.random_range(0..400))).await;
-        command.kill().await.unwrap();
+        command.kill().await.expect("killed");
     }
 
     /// Interrupts a command, and continues it. Returns its messages.
     async fn run(&mut self, line: &str) -> String {
         self.interrupt(line).await;
-        let output = self.site.shell.command(&self.site.with_target(line)).output().await.unwrap();
+        let output =
+            self.site.shell.command(&self.site.with_target(line)).output().await.expect("it runs");
         format!("{line}: {}", String::from_utf8_lossy(&output.stderr))
     }
 
@@ -182,7 +184,7 @@ impl Run {
                 let mut follower = self.site.follow();
                 follower.logs("exact: co").await;
                 self.write().await;
-                follower.process.kill().await.unwrap();
+                follower.process.kill().await.expect("killed");
             }
             Step::Undo => self.undo().await?,
             Step::RestoreCopy => self.restore_copy().await?,
