@@ -83,7 +83,7 @@ impl Restoring<'_> {
             source: source.clone(),
             holds_keys: *looks_for_keys
                 && self.holds_keys(&destination, part.prefix.as_deref()).await?,
-            replaces_values: !only_missing && self.options.at.is_none(),
+            replaces_values: !self.options.keeps_values(),
             restores_properties: !keeps,
             properties: if keeps { cluster.keep(&destination) } else { whole },
             would_block_properties,

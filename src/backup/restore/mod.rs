@@ -76,7 +76,7 @@ pub struct RestoreOptions {
     pub only: Option<Share>,
     pub jobs: u16,
     pub consistency: Level,
-    /// Set by [`recover`], which goes on with a backup.
+    /// Set by [`recover`]. The values in a new cluster are newer than all saved ones, so they stay.
     pub is_recovery: bool,
 }
 
@@ -113,6 +113,10 @@ impl Default for RestoreOptions {
 }
 
 impl RestoreOptions {
+    const fn keeps_values(&self) -> bool {
+        self.only_missing || self.at.is_some() || self.is_recovery
+    }
+
     fn prefix(&self) -> &[u8] {
         self.part.prefix.as_deref().unwrap_or_default().as_bytes()
     }
@@ -330,7 +334,8 @@ impl Restoring<'_> {
             "it is empty, and lacks the backup's exact, documents or group_by, which can't be set once it has keys. \
              Restore it without --only-missing and --prefix. --keep-properties would put its keys into another kind of bucket"
         );
-        before_bulk_writes(client, destination, self.options.only_missing).await?;
+        let is_conditional = self.options.only_missing || self.options.is_recovery;
+        before_bulk_writes(client, destination, is_conditional).await?;
         let applied = job.properties.apply(client, destination, self.options.accept_loss).await;
         // Setting up a bucket without some nodes counts as a drop of it.
         if self.options.accept_loss && job.properties.needs_empty_bucket() {
@@ -459,7 +464,7 @@ impl Restoring<'_> {
             });
         }
         // The deletions that a first run meets may be those that have emptied the bucket.
-        if self.options.only_missing || self.options.at.is_some() {
+        if self.options.keeps_values() {
             return Ok(Replacing::Nothing);
         }
         // A comparison needs a majority, and would only slow down the restore of an empty bucket.

@@ -225,7 +225,7 @@ async fn find<'a>(
             Err(error) if options.partial && options.part.bucket.is_none() => {
                 note!(
                     target,
-                    "{bucket} is left out, so restore it with --bucket, from another moment or a backup: {}",
+                    "{bucket} is left out, so restore it with `backup restore --bucket`, from another moment or a backup: {}",
                     in_one_line(&error)
                 );
                 lacks_some = true;
@@ -331,8 +331,9 @@ impl Restoring<'_> {
                 saved.own.unwrap_or(saved.defaults)
             ),
             "nothing was restored, because {destination} has keys, and differs from the saved bucket in exact, documents or \
-             group_by. To keep both its old and its new keys: 1. Stop its clients. 2. Run `starling export {destination} {file}`. \
-             3. If that has succeeded, run `starling bucket drop {destination} --yes`. 4. Run this command again, without --dry-run. \
+             group_by. To keep both its old and its new keys, \
+             let each of these steps succeed before the next one: 1. Stop its clients. 2. Run `starling export {destination} {file}`. \
+             3. Run `starling bucket drop {destination} --yes`. 4. Run this command again, without --dry-run. \
              5. Run `starling import {destination} {file}`. If it refuses keys, import the file into an unused bucket, correct them \
              there, and export that one. 6. Start the clients"
         );

@@ -56,7 +56,11 @@ pub async fn recover(
                 is_recovery: true,
                 ..options.clone()
             };
-            ends.extend(restore(target, client, &options, &mut approve).await?);
+            let mut restored = restore(target, client, &options, &mut approve).await;
+            if !ends.is_empty() {
+                restored = restored.context("the buckets with a history are restored, and a repeated `recover` goes on with the backup");
+            }
+            ends.extend(restored?);
         }
         None => note!(
             target,

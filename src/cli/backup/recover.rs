@@ -13,6 +13,7 @@ use crate::exit::Outcome;
 use crate::output;
 use starling_backup::contents::BackupPart;
 use starling_backup::restore::{RestoreOptions, RestorePlan, recover};
+use starling_types::NodeId;
 
 #[derive(Args, Debug)]
 pub(crate) struct RecoverBackupArgs {
@@ -26,7 +27,15 @@ pub(crate) struct RecoverBackupArgs {
     #[arg(long)]
     partial: bool,
 
-    /// Go on although buckets have keys. A history then adds the missing keys, and the backup replaces the values that it has
+    /// Don't read this node's files in the backup, for example because one is damaged
+    #[arg(long, value_name = "NODE")]
+    without: Vec<NodeId>,
+
+    /// Create exact, document and grouped buckets although nodes are down, like `starling bucket create --accept-loss`
+    #[arg(long)]
+    accept_loss: bool,
+
+    /// Go on although buckets have keys. Their values stay, and the missing keys are added
     #[arg(long)]
     yes: bool,
 
@@ -51,7 +60,12 @@ pub(super) async fn run(args: RecoverBackupArgs) -> anyhow::Result<Outcome> {
         cluster: args.choice.cluster,
         partial: args.partial,
         only_missing: args.yes,
-        part: BackupPart { work_dir: args.work_dir, ..BackupPart::default() },
+        accept_loss: args.accept_loss,
+        part: BackupPart {
+            without: args.without,
+            work_dir: args.work_dir,
+            ..BackupPart::default()
+        },
         ..RestoreOptions::default()
     };
     let mut planned = Map::new();
@@ -60,12 +74,12 @@ pub(super) async fn run(args: RecoverBackupArgs) -> anyhow::Result<Outcome> {
         if args.dry_run && !args.json {
             preview(introduction, jobs)?;
         }
-        let used = jobs.iter().filter(|job| job.holds_keys && job.replaces_values);
+        let used = jobs.iter().filter(|job| job.holds_keys && !job.continues);
         let used = Vec::from_iter(used.map(|job| job.destination.as_str())).join(", ");
         ensure!(
             used.is_empty() || args.yes || args.dry_run,
-            "the backup was not restored, because there are keys in {used}. Stop the clients. --yes then replaces the values \
-             that the backup has, and keeps the other keys"
+            "the backup was not restored, because there are keys in {used}. Stop the clients, and add --yes: these keys \
+             stay, and the others are restored"
         );
         Ok(!args.dry_run)
     };

@@ -63,6 +63,7 @@ async fn a_follower_continues_the_history_of_a_target_that_is_mounted_late() {
 async fn one_service_protects_a_cluster_and_one_command_brings_it_back() {
     let site = Site::start(1, &["followed"]).await;
     site.put("plain/k", json!(1)).await;
+    site.put("plain/early", json!(1)).await;
     let follower =
         Follower::start(&site.shell, &format!("{} --keep 4s --backup-every 4s", site.target));
     follower.logs("deleted 1 older").await;
@@ -78,11 +79,12 @@ async fn one_service_protects_a_cluster_and_one_command_brings_it_back() {
     new.backup(0, "recover --dry-run").await;
     assert_eq!(new.values("plain").await, json!({}));
     new.put("followed/early", json!(3)).await;
+    new.put("plain/early", json!(3)).await;
     assert!(new.backup(1, "recover").await.1.contains("add --yes"));
     new.backup(0, "recover --yes").await;
     assert_eq!(
         [new.values("plain").await, new.values("followed").await],
-        [json!({"k": 1}), json!({"k": 2, "early": 3})]
+        [json!({"k": 1, "early": 3}), json!({"k": 2, "early": 3})]
     );
     assert!(new.backup(1, "recover").await.1.contains("there are keys in followed"));
     // A repeat takes no restored key for somebody else's.
@@ -91,5 +93,5 @@ async fn one_service_protects_a_cluster_and_one_command_brings_it_back() {
     let third = Site { target: site.target.clone(), ..Site::start(1, &[]).await };
     let id = new.shell.json("cluster status").await["cluster_id"].as_str().unwrap().to_owned();
     third.backup(0, &format!("recover --cluster {id}")).await;
-    assert_eq!(third.values("plain").await, json!({"k": 1}));
+    assert_eq!(third.values("plain").await, json!({"k": 1, "early": 3}));
 }
