@@ -6,7 +6,9 @@ use serde::Deserialize;
 use crate::client::Client;
 use crate::errors::Unanswered;
 
-use starling_types::{FeatureLevel, INDEXES_SINCE, LIMITS_SINCE, SITES_SINCE};
+use starling_types::{
+    FeatureLevel, INDEX_PREFIXES_SINCE, INDEXES_SINCE, LIMITS_SINCE, SITES_SINCE,
+};
 
 /// Some fields of `GET /v1/cluster`, for callers that must not fail on the others.
 #[derive(Default, Deserialize)]
@@ -16,13 +18,16 @@ pub struct ClusterCounters {
     pub finished_drops: u64,
 }
 
-/// A feature of release 0.4.0.
+/// A feature that needs a feature level.
 pub struct NewFeature {
     name: &'static str,
     since: FeatureLevel,
 }
 
 pub static INDEXES: NewFeature = NewFeature { name: "indexes", since: INDEXES_SINCE };
+pub static INDEX_PREFIXES: NewFeature =
+    NewFeature { name: "indexes with a prefix", since: INDEX_PREFIXES_SINCE };
+
 pub static LIMITS: NewFeature = NewFeature { name: "limits", since: LIMITS_SINCE };
 pub static SITES: NewFeature = NewFeature { name: "sites", since: SITES_SINCE };
 pub static ISOLATION: NewFeature = NewFeature { name: "isolated tokens", since: LIMITS_SINCE };
@@ -33,9 +38,10 @@ impl NewFeature {
         match client.get::<ClusterCounters>("/v1/cluster").await {
             Ok(cluster) if cluster.feature_level < self.since.get() => {
                 bail!(
-                    "this cluster can't have {} yet. Upgrade all nodes to release 0.4.0 or later, and finish the upgrade; \
+                    "this cluster can't have {} yet. Upgrade all nodes to release {} or later, and finish the upgrade; \
                      `starling cluster status` shows how far it is. A cluster that has just started needs only `starling cluster wait`",
-                    self.name
+                    self.name,
+                    self.since.release_needed().unwrap_or_default()
                 )
             }
             _ => Ok(()),

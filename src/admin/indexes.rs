@@ -82,5 +82,12 @@ async fn why_failed(client: &Client, bucket: &Bucket, name: &IndexName) -> anyho
 
 /// Formats an index on one line, such as `by-mail(/mail, unique)`.
 pub fn describe(name: &str, index: &IndexView) -> String {
-    format!("{name}({}{})", index.fields.join(" "), if index.unique { ", unique" } else { "" })
+    let mut parts = index.fields.join(" ");
+    if index.unique {
+        parts += ", unique";
+    }
+    if !index.prefix.is_empty() {
+        parts += &format!(", prefix {:?}", index.prefix);
+    }
+    format!("{name}({parts})")
 }

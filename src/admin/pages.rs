@@ -7,13 +7,14 @@ use std::os::unix::ffi::OsStrExt;
 use anyhow::Context as _;
 use http::StatusCode;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::client::{Client, LONGEST, json, problem, read};
 use crate::errors::Unanswered;
 use crate::retry::{Patience, RATE_LIMITED, Retries, may_pass};
 use starling_api::batch::{BatchResults, KeyName, OperationResult};
-use starling_api::keys::{KeyView, KeysView};
+use starling_api::keys::{CountView, KeyView, KeysView, MOST_COUNTED};
 use starling_types::{Bucket, IndexName, Key, Level};
 
 /// The maximum number of keys that a page can have.
@@ -75,10 +76,25 @@ impl Pages {
 
     /// The next page of at most `limit` keys, which may be empty. `None` after the last page.
     pub async fn next(&mut self, limit: usize) -> anyhow::Result<Option<KeysView>> {
+        let parameters = format!("limit={}", limit.min(MAX_KEYS));
+        self.fetch(&parameters, |page: &KeysView| &page.next).await
+    }
+
+    /// Counts the next page of at most `limit` keys. `None` after the last page.
+    pub async fn count_next(&mut self, limit: usize) -> anyhow::Result<Option<CountView>> {
+        let parameters = format!("count=true&limit={}", limit.min(MOST_COUNTED));
+        self.fetch(&parameters, |page: &CountView| &page.next).await
+    }
+
+    async fn fetch<Page: DeserializeOwned>(
+        &mut self,
+        parameters: &str,
+        next_of: fn(&Page) -> &Option<String>,
+    ) -> anyhow::Result<Option<Page>> {
         if self.is_done {
             return Ok(None);
         }
-        let mut path = format!("{}&limit={}", self.path, limit.min(MAX_KEYS));
+        let mut path = format!("{}&{parameters}", self.path);
         if let Some(cursor) = &self.cursor {
             path += &format!("&cursor={cursor}");
         }
@@ -90,10 +106,10 @@ impl Pages {
             response = fetch(&format!("{path}{}", self.flags.concat())).await?;
         }
         anyhow::ensure!(response.status.is_success(), problem(&response));
-        let page: KeysView =
+        let page: Page =
             serde_json::from_slice(&response.body).context("the response can't be read")?;
-        self.cursor.clone_from(&page.next);
-        self.is_done = page.next.is_none();
+        self.cursor.clone_from(next_of(&page));
+        self.is_done = self.cursor.is_none();
         Ok(Some(page))
     }
 

@@ -329,6 +329,10 @@ pub struct FailedOperation<'a> {
     /// With `not-unique`: the index that has refused the write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub index: Option<Cow<'a, str>>,
+    /// With `precondition-failed`: the field whose `expect` or bound has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub field: Option<Cow<'a, str>>,
     /// The entity tag of the current value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etag: Option<Cow<'a, str>>,
@@ -377,6 +381,10 @@ pub struct DoneOperation<'a> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "BTreeMap<String, i64>")]
     pub counters: Option<BTreeMap<String, i64>>,
+    /// For an edit with a bound whose field is missing: the likely mistake. The text is for people, and may change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub hint: Option<String>,
 }
 
 /// A key with one value.

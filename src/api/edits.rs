@@ -23,6 +23,9 @@ pub struct EditBody {
     pub set: BTreeMap<String, Value>,
     /// Removes fields.
     pub delete: Vec<String>,
+    /// Conditions, in an exact bucket: the edit fails with 412 unless each field has this value before the edit. `null` also
+    /// matches a missing field. An edit that has only conditions writes nothing.
+    pub expect: BTreeMap<String, Value>,
     /// Lower bounds, in an exact bucket: the edit fails with 412 if a resulting number is below its bound.
     pub at_least: BTreeMap<String, Number>,
     /// Upper bounds, in an exact bucket: the edit fails with 412 if a resulting number is above its bound.
@@ -35,4 +38,8 @@ pub struct Edited {
     /// The incremented numbers as the replica saw them, by path. Concurrent increments may return the same number,
     /// except in an exact bucket.
     pub counters: BTreeMap<String, i64>,
+    /// If the field of a bound is missing: the likely mistake. The text is for people, and may change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub hint: Option<String>,
 }

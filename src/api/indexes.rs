@@ -22,11 +22,18 @@ pub struct IndexView {
     /// Whether no two keys may have the same values in these fields. Only in an exact bucket. Absent: they may.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unique: bool,
+    /// Only keys that begin with this are indexed. Absent: all keys.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub prefix: String,
 }
 
 impl From<&IndexDefinition> for IndexView {
     fn from(definition: &IndexDefinition) -> Self {
-        Self { fields: definition.pointers(), unique: definition.is_unique() }
+        Self {
+            fields: definition.pointers(),
+            unique: definition.is_unique(),
+            prefix: definition.prefix().into(),
+        }
     }
 }
 
@@ -71,6 +78,10 @@ pub(super) struct IndexPatch {
     #[serde(deserialize_with = "read_present")]
     #[schemars(with = "Option<bool>")]
     unique: Option<Option<bool>>,
+    /// Only keys that begin with this are indexed, such as `user/`. At most 256 bytes. `null`: all keys. Unchanged if omitted.
+    #[serde(deserialize_with = "read_present")]
+    #[schemars(with = "Option<String>")]
+    prefix: Option<Option<String>>,
 }
 
 /// The shape of the property `indexes` in a request.
@@ -82,7 +93,8 @@ pub(super) type IndexesShape<Index> = Option<BTreeMap<String, Option<Index>>>;
 /// # Errors
 /// A sentence that says what is wrong.
 pub fn parse_indexes(indexes: &Value, is_whole: bool) -> Result<IndexChange, String> {
-    const EXAMPLE: &str = r#"{"fields": ["/status", "/date"], "unique": false}"#;
+    const EXAMPLE: &str =
+        r#"{"fields": ["/status", "/date"], "unique": false, "prefix": "order/"}"#;
     let declarations = match indexes {
         Value::Null => return Ok(IndexChange { drops_others: true, ..IndexChange::default() }),
         Value::Object(declarations) => declarations,
@@ -93,11 +105,12 @@ pub fn parse_indexes(indexes: &Value, is_whole: bool) -> Result<IndexChange, Str
         let name = IndexName::new(name).map_err(|error| format!("indexes is wrong: {error}"))?;
         let edit = match IndexPatch::deserialize(declaration) {
             _ if declaration.is_null() => None,
-            Ok(IndexPatch { fields, unique })
+            Ok(IndexPatch { fields, unique, prefix })
                 if declaration.is_object() && (fields.is_some() || !is_whole) =>
             {
                 let is_unique = unique.map(Option::unwrap_or_default).or(is_whole.then_some(false));
-                Some(IndexEdit { fields, is_unique })
+                let prefix = prefix.map(Option::unwrap_or_default).or(is_whole.then(String::new));
+                Some(IndexEdit { fields, is_unique, prefix })
             }
             _ => {
                 return Err(format!(

@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::problem::Problem;
 use super::siblings::Sibling;
 
+/// The most keys that one request counts.
+pub const MOST_COUNTED: usize = 10_000;
+
 /// A page of a bucket's keys.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Keys")]
@@ -16,6 +19,20 @@ pub struct KeysView {
     pub keys: Vec<KeyView>,
     /// Whether the keys of all pages are in the order of their bytes.
     pub sorted: bool,
+    /// The cursor of the next page; `null` on the last one.
+    pub next: Option<String>,
+    /// Only for a query that may not find what it was meant to: the likely mistake, and what to do. The text is for people, and may change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub hint: Option<String>,
+}
+
+/// The number of keys on a page, with `count=true`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Count")]
+pub struct CountView {
+    /// The keys of this page alone. Add up the pages until `next` is `null`.
+    pub count: u64,
     /// The cursor of the next page; `null` on the last one.
     pub next: Option<String>,
     /// Only for a query that may not find what it was meant to: the likely mistake, and what to do. The text is for people, and may change.

@@ -50,6 +50,10 @@ pub struct Problem<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub index: Option<Cow<'a, str>>,
+    /// With `precondition-failed`: the field whose `expect` or bound has failed. In an atomic batch, the first such field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub field: Option<Cow<'a, str>>,
     /// For an atomic batch whose condition failed: the number of its operations.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "usize")]

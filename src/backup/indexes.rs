@@ -107,14 +107,18 @@ pub fn unique_drops(present: &Value) -> Map<String, Value> {
     unique.map(|(name, _)| (name.clone(), Value::Null)).collect()
 }
 
-/// The `indexes` of a PATCH that restores the saved indexes. It names all other indexes and each `unique`, because a
-/// PATCH keeps what it omits.
+/// The `indexes` of a PATCH that restores the saved indexes. It names all other indexes, each `unique` and each
+/// prefix that has to go, because a PATCH keeps what it omits.
 pub fn patch(present: &Value, saved: &Value) -> Map<String, Value> {
     let names = declarations(present).chain(declarations(saved)).map(|(name, _)| name);
     let declaration = |name: &String| {
         let mut declaration = saved["indexes"][name].clone();
         if let Some(parts) = declaration.as_object_mut() {
             parts.entry("unique").or_insert(false.into());
+            // Older releases refuse this member.
+            if !present["indexes"][name]["prefix"].is_null() {
+                parts.entry("prefix").or_insert("".into());
+            }
         }
         (name.clone(), declaration)
     };
@@ -143,5 +147,14 @@ mod tests {
         assert_eq!(describe(&patch(&present, &json!({}))), "a(dropped),new(dropped)");
         assert_eq!(patch(&present, &saved)["a"]["unique"], false);
         assert_eq!(describe(&unique_drops(&present)), "new(dropped)");
+    }
+
+    #[test]
+    fn a_patch_restores_the_saved_prefix_or_its_absence() {
+        let whole = json!({"indexes": {"a": {"fields": ["/a"]}}});
+        let limited = json!({"indexes": {"a": {"fields": ["/a"], "prefix": "user/"}}});
+        assert_eq!(describe(&patch(&whole, &limited)), r#"a(/a, prefix "user/")"#);
+        assert_eq!(patch(&limited, &whole)["a"]["prefix"], "");
+        assert_eq!(patch(&whole, &whole)["a"].get("prefix"), None);
     }
 }

@@ -42,7 +42,7 @@ pub(super) struct EditArgs {
 #[group(required = true, multiple = true)]
 struct Operations {
     /// The whole edit as JSON, in place of the options; `-`: read it from stdin
-    #[arg(conflicts_with_all = ["increment", "add", "remove", "set", "delete", "at_least", "at_most"])]
+    #[arg(conflicts_with_all = ["increment", "add", "remove", "set", "delete", "expect", "at_least", "at_most"])]
     edit: Option<OsString>,
     /// Add to an integer
     #[arg(long, value_name = "PATH=NUMBER", value_parser = operand)]
@@ -59,6 +59,9 @@ struct Operations {
     /// Remove a field
     #[arg(long, value_name = "PATH")]
     delete: Vec<String>,
+    /// In an exact bucket: fail unless the field has this value before the edit. `null` also matches a missing field
+    #[arg(long, value_name = "PATH=VALUE", value_parser = operand)]
+    expect: Vec<Operand>,
     /// In an exact bucket: fail if the field would end up below NUMBER
     #[arg(long, value_name = "PATH=NUMBER", value_parser = operand)]
     at_least: Vec<Operand>,
@@ -105,7 +108,7 @@ impl Operations {
                 .map(|(path, all)| format!("{}:[{}]", quoted(path), all.join(",")))
                 .collect()
         };
-        let objects = [
+        let mut objects = vec![
             ("increment", single(&self.increment)),
             ("add", lists(&self.add)),
             ("remove", lists(&self.remove)),
@@ -113,7 +116,14 @@ impl Operations {
             ("at_least", single(&self.at_least)),
             ("at_most", single(&self.at_most)),
         ];
-        let objects = objects.map(|(name, fields)| format!("\"{name}\":{{{}}}", fields.join(",")));
+        // Older releases refuse even an empty `expect`.
+        if !self.expect.is_empty() {
+            objects.push(("expect", single(&self.expect)));
+        }
+        let objects: Vec<String> = objects
+            .iter()
+            .map(|(name, fields)| format!("\"{name}\":{{{}}}", fields.join(",")))
+            .collect();
         format!("{{{},\"delete\":{}}}", objects.join(","), serde_json::json!(self.delete))
     }
 }

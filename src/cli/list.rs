@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Args;
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::exit::Outcome;
 use super::output::tell;
@@ -53,7 +53,7 @@ pub(super) struct ListArgs {
 /// The options of commands that print a line for each key.
 #[derive(Args, Debug)]
 pub(super) struct KeyLinesArgs {
-    /// List at most this many keys
+    /// List or count at most this many keys
     #[arg(long, value_name = "N")]
     limit: Option<NonZeroUsize>,
     /// Also show when each was written, and its size in bytes
@@ -62,6 +62,9 @@ pub(super) struct KeyLinesArgs {
     /// Write each key and its metadata as JSON, one object per line
     #[arg(long)]
     json: bool,
+    /// Print only the number of keys
+    #[arg(long, conflicts_with = "long")]
+    count: bool,
 }
 
 pub(super) async fn run(args: ListArgs) -> anyhow::Result<Outcome> {
@@ -79,6 +82,15 @@ pub(super) async fn run(args: ListArgs) -> anyhow::Result<Outcome> {
 impl KeyLinesArgs {
     pub(super) async fn print(&self, mut pages: Pages) -> anyhow::Result<Outcome> {
         let mut left = self.limit.map_or(usize::MAX, NonZeroUsize::get);
+        if self.count {
+            let count = add_up(pages, left).await?;
+            if self.json {
+                output::write_json(&json!({"count": count}))?;
+            } else {
+                output::write_line(&count.to_string())?;
+            }
+            return Ok(Outcome::Done);
+        }
         while left > 0
             && let Some(page) = pages.next(left).await?
         {
@@ -116,6 +128,20 @@ impl KeyLinesArgs {
         lines.push(b'\n');
         Ok(())
     }
+}
+
+/// Adds up the counts of all pages, up to `most`.
+async fn add_up(mut pages: Pages, most: usize) -> anyhow::Result<usize> {
+    let mut count = 0;
+    while count < most
+        && let Some(page) = pages.count_next(most - count).await?
+    {
+        if let Some(hint) = &page.hint {
+            tell!("starling: {hint}");
+        }
+        count += page.count as usize;
+    }
+    Ok(count)
 }
 
 /// A listed key, as the node returns it.

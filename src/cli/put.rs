@@ -149,7 +149,7 @@ impl WriteArgs {
         if is_in_doubt {
             return Err(doubted(problem(&answer), in_doubt));
         }
-        // If the request had no precondition, a 412 means that an edit violated its `at_least` or `at_most` bound.
+        // If the request had no precondition, a 412 comes from `expect` or a bound of an edit.
         let has_condition =
             self.context.is_some() || self.if_match.is_some() || self.if_none_match.is_some();
         if answer.status == StatusCode::PRECONDITION_FAILED && has_condition {
@@ -162,6 +162,9 @@ impl WriteArgs {
             return Err(problem(&answer));
         }
         let edited: Option<Edited> = serde_json::from_slice(&answer.body).ok();
+        if let Some(hint) = edited.as_ref().and_then(|edited| edited.hint.as_ref()) {
+            tell!("starling: {hint}");
+        }
         if self.json {
             let mut described = describe(&answer);
             edited.into_iter().for_each(|edited| described["counters"] = json!(edited.counters));

@@ -5,16 +5,17 @@ use bytes::Bytes;
 use super::{ParsedShape, Target, kind, magnitude, samples, shape};
 use starling_protocol::causality::{Content, Intent, Record, Value};
 use starling_protocol::document::{
-    DocumentDraft, DocumentEdit, DocumentState, DocumentWrite, DocumentWriter, Sender, WriteKind,
-    check_document, edit_value,
+    DocumentDraft, DocumentEdit, DocumentState, DocumentWrite, DocumentWriter, NamedConditions,
+    Sender, WriteKind, check_document, edit_value,
 };
 use starling_types::{ActorId, Lifespan};
 
-const EDITS: [&str; 4] = [
+const EDITS: [&str; 5] = [
     r#"{"increment": {"/visits": 1, "/a/b": -300}, "add": {"/tags": ["new", {"y": 1, "x": [2.50]}]}}"#,
     r#"{"remove": {"/tags": ["old"]}, "set": {"/a~1b/c": {"d": [1, null], "\u00e9\n": true}}, "delete": ["/a"]}"#,
     r#"{"increment": {"/stock": -1}, "at_least": {"/stock": -1}, "at_most": {"/price": 2.5e3}}"#,
     r#"{"set": {"/tags": ["old", "old", 1], "/visits": 9223372036854775806}}"#,
+    r#"{"expect": {"/a/b": null, "/tags": [1.0, {"x": "y"}]}, "set": {"/a": 1}}"#,
 ];
 
 pub(super) static TARGETS: [Target; 2] = [
@@ -65,6 +66,8 @@ fn state_after(edit: &[u8]) -> Option<Bytes> {
 
 fn read_edit(bytes: &[u8]) -> ParsedShape {
     let edit = DocumentEdit::parse(bytes).map_err(kind)?;
+    let named = NamedConditions::of(bytes);
+    assert!(named.has_expect || !edit.has_expect(), "the check of the feature level sees expect");
     let (value, counters) =
         edit_value(None, &edit, usize::MAX).map_err(kind)?.ok_or(shape("outside"))?;
     assert_eq!(
@@ -72,7 +75,7 @@ fn read_edit(bytes: &[u8]) -> ParsedShape {
         Ok(()),
         "the result can be stored and edited again"
     );
-    if !edit.has_bounds() {
+    if !edit.has_bounds() && !edit.has_expect() {
         let state =
             DocumentState::decode(&state_after(bytes).expect("both bucket kinds accept the edit"));
         assert_eq!(state.expect("it was just written").to_json().as_bytes(), value.body);

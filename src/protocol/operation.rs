@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::causality::{Content, Context, Dot};
-use crate::document::{Counters, DocumentError};
+use crate::document::{Counters, DocumentError, FieldReport};
 use starling_types::text::Hex;
 use starling_types::{Bucket, Epoch, KeyPath, LevelError, NodeId};
 
@@ -125,6 +125,9 @@ pub struct WriteAnswer {
     /// The session's next token. Sent separately between nodes.
     #[serde(skip)]
     pub session: Option<String>,
+    /// In an exact bucket: a bound of the edit that has found no field.
+    #[serde(skip)]
+    pub unused_bound: Option<Box<FieldReport>>,
 }
 
 /// How one replica responded.
@@ -369,6 +372,9 @@ pub enum ExactFailure {
          before the batch and name their ETags in it, or retry later"
     )]
     AccountFull,
+    /// A condition of an edit has failed. The second field is the [`OperationError::PreconditionFailed`] of the key.
+    #[error("{}; nothing was written", .0.text)]
+    Field(Box<FieldReport>, Box<OperationError>),
 }
 
 impl From<LevelError> for OperationError {

@@ -39,6 +39,7 @@ pub static FAMILIES: &[Family] = &[
     family("site-plots", Simulated::Sites, PLOTS_FROM..EDITORS_FROM, sites::PLOT_COUNT),
     family("exact", Simulated::ExactBucket, 0..PLOTS_FROM, 60),
     family("exact-plots", Simulated::ExactBucket, PLOTS_FROM..EDITORS_FROM, exact::PLOT_COUNT),
+    family("exact-shop", Simulated::ExactBucket, FINDERS_FROM..SESSIONS_FROM, 10),
     family("exact-sessions", Simulated::ExactBucket, SESSIONS_FROM..SICK_FROM, 20),
     family(
         "sick-nodes",

@@ -2,7 +2,8 @@
 //! is dropped and declared again.
 //!
 //! Each key has one writer, which numbers its writes. For example, write 7 stores `{"w": 7, "t": [...]}`. The array `t`
-//! is indexed, and holds one or two terms.
+//! is indexed, and holds one or two terms. A second index has a prefix, which only one key has.
+//! Some queries and lists only count.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,6 +30,9 @@ use starling_protocol::causality::{Content, Shown, Value};
 use starling_types::{IndexName, Level, Order, RequestId};
 
 const READERS: u64 = 3;
+
+/// The key that the index with a prefix covers.
+const PREFIXED_KEY: usize = 1;
 
 pub struct Finders {
     shared: Arc<Shared>,
@@ -148,7 +152,12 @@ impl Shared {
             1 => json!({"fields": ["/t", "/absent"]}),
             _ => json!({"fields": ["/t"]}),
         };
-        let patch = BucketPatch { indexes: Some(json!({"i": index})), ..BucketPatch::default() };
+        let prefixed =
+            json!({"fields": ["/t"], "prefix": self.world.scenario.keys[PREFIXED_KEY].name});
+        let patch = BucketPatch {
+            indexes: Some(json!({"i": index, "p": prefixed})),
+            ..BucketPatch::default()
+        };
         let bucket = self.world.path(0).bucket;
         through(
             &self.world,
@@ -194,17 +203,23 @@ impl Shared {
         };
         let (start, end) =
             (Some(range.start.to_string().into()), Some(range.end.to_string().into()));
-        let index = IndexName::new("i").expect("valid");
+        let only_key = random.random_bool(0.15).then_some(PREFIXED_KEY);
+        let index = IndexName::new(if only_key.is_some() { "p" } else { "i" }).expect("valid");
+        let is_count = random.random_bool(0.25);
+        let is_list = is_count && only_key.is_none() && range == (0..TERMS) && random.random();
         let asked = IndexQuery::new(index, &QueryParts { start, end, ..QueryParts::default() })
             .expect("valid");
         let (is_reversed, limit) = (random.random(), [1, 2, 5, 100][random.random_range(0..4)]);
-        let order = if is_reversed { Order::Descending } else { Order::Ascending };
+        let order = if is_reversed && !is_list { Order::Descending } else { Order::Ascending };
         let bucket = self.world.path(0).bucket;
         let selection =
             Selection { bucket, prefix: Bytes::new(), start: Bytes::new(), end: None, order };
         let mut query = Query {
             range,
             is_reversed,
+            only_key,
+            is_list,
+            count: is_count.then_some(0),
             begun: Instant::now(),
             pages: 0,
             results: Vec::new(),
@@ -214,12 +229,21 @@ impl Shared {
         while query.pages == 0 || cursor.is_some() {
             let terms = terms(Level::Quorum, random.random());
             let (list, asked) = (
-                List { selection: selection.clone(), limit, with_values: true, cursor, terms },
+                List {
+                    selection: selection.clone(),
+                    limit,
+                    with_values: !is_count,
+                    is_count,
+                    cursor,
+                    terms,
+                },
                 asked.clone(),
             );
-            let page =
-                through(&self.world, node, |node| async move { node.find(list, asked).await.ok() })
-                    .await?;
+            let page = through(&self.world, node, |node| async move {
+                if is_list { node.list(list).await.ok() } else { node.find(list, asked).await.ok() }
+            })
+            .await?;
+            query.count = query.count.map(|count| count + page.counted);
             for listed in &page.keys {
                 let key = keys
                     .clone()

@@ -153,6 +153,15 @@ pub const HISTORY_AGES_SINCE: FeatureLevel = FeatureLevel(5);
 /// From this level on, nodes tell each other their clocks, and a majority outvotes a wrong one.
 pub const CLOCK_VOTES_SINCE: FeatureLevel = FeatureLevel(5);
 
+/// From this level on, an index can be limited to a key prefix.
+pub const INDEX_PREFIXES_SINCE: FeatureLevel = FeatureLevel(5);
+
+/// From this level on, an edit can have `expect`, and an exact bucket names the field of a condition in its response.
+pub const FIELD_CONDITIONS_SINCE: FeatureLevel = FeatureLevel(5);
+
+/// From this level on, the leader of an exact bucket counts the matches of a query without reading their values.
+pub const LEADER_COUNTS_SINCE: FeatureLevel = FeatureLevel(5);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 7] =

@@ -331,3 +331,74 @@ async fn a_node_of_an_older_release_is_named_as_the_cause() {
         terminal.fails(line, &["can't have indexes yet", "0.4.0"]).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_prefix_is_declared_shown_restored_and_removed() {
+    let cluster = Cluster::start(1).await;
+    let terminal = Terminal::at(cluster.http(0));
+    let (whole, limited) = (
+        "index create shop by-mail /mail",
+        "index create shop by-mail /mail --unique --prefix user/",
+    );
+    terminal
+        .all(&[
+            "bucket set shop --exact true",
+            r#"put shop order/1 {"mail":"a"}"#,
+            whole,
+            "backup create whole",
+        ])
+        .await;
+    let stderr = terminal.ends(0, limited).await.1;
+    assert!(stderr.contains(r#"no key begins with its prefix "user/""#), "{stderr}");
+    terminal.all(&[r#"put shop user/ada {"mail":"a"}"#, "backup create limited"]).await;
+    let table = "INDEX FIELDS UNIQUE STATE PREFIX by-mail /mail true ready user/";
+    assert_eq!(terminal.words("index list shop").await, table);
+
+    for (line, keys) in [
+        (whole, "order/1 user/ada"),
+        ("backup restore limited", "user/ada"),
+        ("backup restore whole", "order/1 user/ada"),
+        (limited, "user/ada"),
+    ] {
+        terminal.ends(0, line).await;
+        assert_eq!(terminal.words("find shop by-mail").await, keys, "{line}");
+    }
+    terminal.ends(0, "backup restore limited --bucket shop --as copy").await;
+    assert_eq!(terminal.words("index list copy").await, table);
+
+    terminal.all(&[whole, r#"put shop user/eve {"mail":"a"}"#]).await;
+    terminal.fails(limited, &[r#""user/ada""#, r#""user/eve""#]).await;
+    let verdict = cluster.ask(0, Request::get("/v1/cluster")).await.text();
+    assert!(verdict.contains("shop by-mail '/mail' --prefix='user/' --unique"), "{verdict}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn count_adds_up_the_pages_and_edit_reports_its_conditions() {
+    let cluster = Cluster::start(1).await;
+    let terminal = Terminal::at(cluster.http(0));
+    terminal.all(&["bucket set b --exact true", "index create b i /t"]).await;
+    let tags = json!({"t": Vec::from_iter(0..250), "left": 1}).to_string();
+    for key in 0..41 {
+        cluster.ask(0, Request::put(format!("/v1/kv/b/{key}"), tags.clone())).await.expect(204);
+    }
+    let first = cluster.ask(0, Request::get("/v1/index/b/i?count=true")).await.expect(200).json();
+    assert!(first["count"] == 10_000 && first["next"].is_string(), "{first}");
+    for (line, count) in [
+        ("find b i --count", "10250"),
+        ("find b i --count --limit 10001", "10001"),
+        ("find b i 7 --count --json", r#"{ "count": 41 }"#),
+        ("list b --count", "41"),
+        ("list b 4 --count", "2"),
+        ("list nothing --count", "0"),
+    ] {
+        assert_eq!(terminal.words(line).await, count, "{line}");
+    }
+    let (stdout, stderr) = terminal.ends(0, r#"find b i "7" --count"#).await;
+    assert!(stdout == "0\n" && stderr.contains("a number in /t"), "{stdout}{stderr}");
+
+    terminal.ends(0, "edit b 0 --expect /status=null --set /status=open").await;
+    terminal.fails("edit b 0 --expect /status=null", &["/status does not have"]).await;
+    let (stdout, stderr) =
+        terminal.ends(0, "edit b 0 --increment /left=-9 --at-least /lft=0").await;
+    assert!(stdout == "/left=-8\n" && stderr.contains("/lft limits nothing"), "{stdout}{stderr}");
+}

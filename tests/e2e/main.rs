@@ -31,6 +31,7 @@ mod exact;
 mod exact_commands;
 mod examples;
 mod exits;
+mod expect;
 mod failures;
 mod files;
 mod garbage;

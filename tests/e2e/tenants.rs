@@ -502,3 +502,59 @@ async fn a_stream_ends_when_its_certificate_is_narrowed_to_a_prefix() {
     let events = events.expect("it ends").expect("text");
     assert!(events.contains("forbidden") && !events.contains("secret"), "{events}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_count_stays_within_a_prefix_and_pays_for_each_key() {
+    let node = SharedNode::start().await;
+    let (token, path) = node.token(json!({"prefix": "b/"})).await;
+    for (bucket, is_exact) in [("own", false), ("own-exact", true)] {
+        let properties = json!({"exact": is_exact, "indexes": {"i": {"fields": ["/t"]}}});
+        node.until(
+            &node.admin,
+            Request::json("PATCH", &format!("/v1/buckets/{bucket}"), &properties),
+            200,
+        )
+        .await;
+        node.ask(&node.admin, puts(false, bucket, &["a", "b/1", "b/2", "b/3", "c"]))
+            .await
+            .expect(200);
+        node.get(&token, &format!("/v1/keys/{bucket}?count=true"))
+            .await
+            .expect_problem(403, "forbidden");
+        for target in [format!("keys/{bucket}?prefix=b/&"), format!("index/{bucket}/i?")] {
+            let count = node.get(&token, &format!("/v1/{target}count=true")).await.expect(200);
+            assert_eq!(count.json(), json!({"count": 3, "next": null}), "{target}");
+            for wrong in
+                ["count=true&values=true", "count=true&limit=10001", "count=1", "limit=1001"]
+            {
+                node.get(&token, &format!("/v1/{target}{wrong}"))
+                    .await
+                    .expect_problem(400, "invalid-parameter");
+            }
+        }
+    }
+    node.rule("PATCH", &path, json!({"limits": {"requests_per_second": 2}})).await.expect(200);
+    let page = node.get(&token, "/v1/index/own-exact/i?count=true").await.expect(200).json();
+    assert!(page["count"] == 2 && page["next"].is_string(), "{page}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn expect_needs_the_right_to_read() {
+    let node = SharedNode::start().await;
+    node.rule("PATCH", "/v1/buckets/own", json!({"exact": true})).await.expect(200);
+    let rights = json!({"name": "writer", "rights": ["write"], "buckets": ["own"]});
+    let made = node.rule("POST", "/v1/tokens", rights).await.expect(201).json();
+    let writer = made["secret"].as_str().expect("a secret");
+    let (both, _) = node.token(json!({})).await;
+    let guess = json!({"expect": {"/pin": null}});
+    let operations = json!([{"method": "POST", "bucket": "own", "key": "k", "edit": guess}]);
+    for request in [
+        Request::json("POST", "/v1/kv/own/k", &guess),
+        Request::json("POST", "/v1/batch", &json!({"atomic": true, "operations": operations})),
+    ] {
+        node.ask(writer, request.clone()).await.expect_problem(403, "forbidden");
+        node.ask(&both, request).await.expect(200);
+    }
+    let plain = Request::json("POST", "/v1/kv/own/k", &json!({"set": {"/pin": 1}}));
+    node.ask(writer, plain).await.expect(200);
+}

@@ -128,6 +128,7 @@ pub fn wrote() -> Step {
         revision: None,
         counters: <_>::default(),
         session: None,
+        unused_bound: None,
     })
 }
 

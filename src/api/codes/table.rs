@@ -500,7 +500,7 @@ pub static ABOUT: [About; 66] = [
         [
             "If-Match, If-None-Match or If-Unmodified-Since did not hold for the versions that were found. Nothing was \
              written. An If-Match with a weak ETag (W/) never holds; proxies that compress responses make \
-             ETags weak.",
+             ETags weak. If the error has a field, an edit's expect, at_least or at_most did not hold for that field.",
             "Read the key, decide again, and use the ETag and the context of that response.",
         ],
     ),

@@ -13,9 +13,10 @@ use crate::exit::Outcome;
 use crate::output::{self, tell};
 use crate::table::{Align, Table};
 use starling_admin::client::{Client, json as json_of, read};
-use starling_admin::features::INDEXES;
+use starling_admin::features::{INDEX_PREFIXES, INDEXES};
 use starling_admin::indexes::{self as builds, describe};
 use starling_admin::pages::Pages;
+use starling_admin::words::shown;
 use starling_api::buckets::BucketView;
 use starling_api::indexes::IndexView;
 use starling_types::{Bucket, IndexName};
@@ -25,7 +26,7 @@ pub(super) enum IndexCommand {
     /// Declare an index, wait until it is built, and count the values that have a term
     ///
     /// The build goes on if this command is interrupted. Run it again to wait again. An index of this name is
-    /// replaced if its fields or --unique differ. If a unique index finds duplicates, the command names two keys, and exits with 1.
+    /// replaced if its fields, --unique or --prefix differ. If a unique index finds duplicates, the command names two keys, and exits with 1.
     Create(CreateArgs),
     /// Remove an index. The values stay
     Drop(NamedIndexArgs),
@@ -62,6 +63,9 @@ pub(super) struct CreateArgs {
     /// Refuse a write that gives two keys the same values in these fields. Needs an exact bucket
     #[arg(long)]
     unique: bool,
+    /// Index only the keys that begin with this, such as user/
+    #[arg(long, value_name = "TEXT")]
+    prefix: Option<String>,
 }
 
 pub(super) async fn run(command: IndexCommand) -> anyhow::Result<Outcome> {
@@ -73,13 +77,15 @@ pub(super) async fn run(command: IndexCommand) -> anyhow::Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-async fn create(CreateArgs { index, fields, unique }: CreateArgs) -> anyhow::Result<()> {
-    let (NamedIndexArgs { of, name }, declaration) = (&index, IndexView { fields, unique });
+async fn create(CreateArgs { index, fields, unique, prefix }: CreateArgs) -> anyhow::Result<()> {
+    let NamedIndexArgs { of, name } = &index;
+    let declaration = IndexView { fields, unique, prefix: prefix.unwrap_or_default() };
     let (client, bucket) = (of.node.client()?, &of.bucket);
     // Unlike the later requests, this one fails at once if the address is wrong.
     let before: BucketView<String> = client.get(&of.path()).await?;
-    let declared = index.declare(&client, Some(&declaration)).await?;
-    if let Some(old) = before.indexes.get(name).filter(|old| **old != declaration) {
+    let old = before.indexes.get(name);
+    let declared = index.patch(&client, patch_of(old, &declaration)).await?;
+    if let Some(old) = old.filter(|old| **old != declaration) {
         tell!("starling: this replaces the index {}", describe(name.as_str(), old));
     }
     let properties = match builds::wait(&client, bucket, name, &declaration).await? {
@@ -97,7 +103,11 @@ async fn create(CreateArgs { index, fields, unique }: CreateArgs) -> anyhow::Res
     if let Some(hint) = declared["hint"].as_str().or(count.hint.as_deref()) {
         tell!("starling: {hint}");
     } else if count.is_zero()
-        && Pages::new(client, bucket, None).may_have_keys().await.unwrap_or_default()
+        && Pages::new(client, bucket, None)
+            .with("prefix", Some(declaration.prefix.as_ref()))
+            .may_have_keys()
+            .await
+            .unwrap_or_default()
     {
         let field = &declaration.fields[0];
         tell!(
@@ -105,6 +115,16 @@ async fn create(CreateArgs { index, fields, unique }: CreateArgs) -> anyhow::Res
         );
     }
     Ok(())
+}
+
+/// The merge patch that turns the old declaration into the new one. A patch keeps what it omits.
+fn patch_of(old: Option<&IndexView>, new: &IndexView) -> Value {
+    let mut patch = json!({"fields": new.fields, "unique": new.unique});
+    // Older releases refuse this member.
+    if old.into_iter().chain([new]).any(|it| !it.prefix.is_empty()) {
+        patch["prefix"] = new.prefix.as_str().into();
+    }
+    patch
 }
 
 async fn drop_index(index: &NamedIndexArgs) -> anyhow::Result<()> {
@@ -119,7 +139,7 @@ async fn drop_index(index: &NamedIndexArgs) -> anyhow::Result<()> {
         let names: Vec<&str> = before.indexes.keys().map(IndexName::as_str).collect();
         bail!("bucket {bucket} has no index {name}; it has {}", names.join(", "));
     }
-    let properties = index.declare(&client, None).await?;
+    let properties = index.patch(&client, Value::Null).await?;
     match of.json {
         true => Ok(output::write_json(&properties)?),
         false => Ok(output::write_line(&format!("index {name} of {bucket} is dropped"))?),
@@ -144,27 +164,26 @@ impl IndexedBucketArgs {
 }
 
 impl NamedIndexArgs {
-    /// Declares the index, or drops it with `None`. Returns the bucket's properties.
-    async fn declare(
-        &self,
-        client: &Client,
-        declaration: Option<&IndexView>,
-    ) -> anyhow::Result<Value> {
-        // Send `unique` even if it is false, because a merge patch keeps what it omits.
-        let declaration = declaration.map(|it| json!({"fields": it.fields, "unique": it.unique}));
+    /// Changes the index's declaration, or drops it with `null`. Returns the bucket's properties.
+    async fn patch(&self, client: &Client, declaration: Value) -> anyhow::Result<Value> {
+        let feature = if declaration["prefix"].is_null() { &INDEXES } else { &INDEX_PREFIXES };
         let (path, patch) = (self.of.path(), json!({"indexes": {self.name.as_str(): declaration}}));
         let response =
             client.send_patiently(|| client.request("PATCH", &path).json(&patch)).await?;
-        INDEXES.explain(client, json_of(&response)).await
+        feature.explain(client, json_of(&response)).await
     }
 }
 
 /// A table of the bucket's indexes; `None` if it has none.
 pub(crate) fn render(bucket: &BucketView<String>) -> Option<String> {
-    let mut table = Table::new(["INDEX", "FIELDS", "UNIQUE", "STATE"].map(|it| (it, Align::Left)));
-    for (name, IndexView { fields, unique }) in &bucket.indexes {
+    let has_prefixes = bucket.indexes.values().any(|index| !index.prefix.is_empty());
+    let titles = ["INDEX", "FIELDS", "UNIQUE", "STATE", if has_prefixes { "PREFIX" } else { "" }];
+    let mut table = Table::new(titles.map(|it| (it, Align::Left)));
+    for (name, IndexView { fields, unique, prefix }) in &bucket.indexes {
         let state = bucket.index_states.get(name).map_or("unknown".into(), ToString::to_string);
-        table.push([name.to_string(), fields.join(" "), unique.to_string(), state].map(Into::into));
+        let prefix = shown(prefix.as_bytes()).to_string();
+        let cells = [name.to_string(), fields.join(" "), unique.to_string(), state, prefix];
+        table.push(cells.map(Into::into));
     }
     (!bucket.indexes.is_empty()).then(|| table.render())
 }

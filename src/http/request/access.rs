@@ -167,13 +167,24 @@ impl App {
         right: Right,
         bucket: &Bucket,
     ) -> Result<(), Failure> {
+        self.authorize_part(call, right, bucket, "in a batch")
+    }
+
+    /// Checks a right that a part of the body needs. `part` names that part in the log.
+    pub(crate) fn authorize_part(
+        &self,
+        call: &Call<'_>,
+        right: Right,
+        bucket: &Bucket,
+        part: &str,
+    ) -> Result<(), Failure> {
         let auth = self.service.auth();
-        // An unidentified caller has no rights to check per operation. `authorize` has already decided to let the batch
+        // An unidentified caller has no rights to check for each part. `authorize` has already decided to let the request
         // through.
         let Some(caller) = call.caller.as_ref().filter(|_| auth != AuthMode::Off) else {
             return Ok(());
         };
-        let asked = || RefusedCall { call, what: format!("{right} in a batch") };
+        let asked = || RefusedCall { call, what: format!("{right} {part}") };
         self.enforce(allow(caller, right, || Some(bucket.clone())), auth, asked)
     }
 

@@ -60,7 +60,10 @@ impl PageMeter {
     }
 
     pub fn note_page(&self, page: &ListAnswer) {
-        self.note(page.keys.len(), page.keys.iter().map(|listed| value_bytes(&listed.shown)).sum());
+        self.note(
+            page.key_count(),
+            page.keys.iter().map(|listed| value_bytes(&listed.shown)).sum(),
+        );
     }
 
     /// Records the usage of a change feed page, in the same way as for a key listing. Empty pages are free.

@@ -120,7 +120,7 @@ impl Buckets {
         {
             range.positions = positions_after(&range.positions, &last, order);
         }
-        let FoundPage { keys, last, shares } = match state.features.exact(bucket) {
+        let FoundPage { keys, counted, last, shares } = match state.features.exact(bucket) {
             Some(_) => self.exact.find(list, &index.name, range).await?,
             None => self.coordinator.find(layout, list, index, &range).await?,
         };
@@ -131,6 +131,7 @@ impl Buckets {
         });
         Ok(ListAnswer {
             keys,
+            counted,
             is_sorted: true,
             is_stale: false,
             is_rounded: query.is_rounded_in(&index.definition),

@@ -19,8 +19,8 @@ use starling_protocol::cluster::{
 };
 use starling_protocol::exact::{GroupOrders, MOST_FIRST_REVISION};
 use starling_types::{
-    Bucket, CHANGES_SINCE, DOCUMENTS_SINCE, DROPS_SINCE, ERAS_SINCE, EXPIRY_SINCE, INDEXES_SINCE,
-    LIMITS_SINCE, Level, ReplicationFactor, Ttl,
+    Bucket, CHANGES_SINCE, DOCUMENTS_SINCE, DROPS_SINCE, ERAS_SINCE, EXPIRY_SINCE,
+    INDEX_PREFIXES_SINCE, INDEXES_SINCE, LIMITS_SINCE, Level, ReplicationFactor, Ttl,
 };
 
 /// How long a request that declares indexes waits until they are built, and how often it polls their states.
@@ -257,6 +257,7 @@ fn check_features(
         (patch.declared == Some(Some(true)), DROPS_SINCE, "a bucket can be declared"),
         (patch.has_documents() == Some(true), DOCUMENTS_SINCE, "a bucket can hold documents"),
         (indexes.named.values().any(Option::is_some), INDEXES_SINCE, "a bucket can have indexes"),
+        (indexes.sets_a_prefix(), INDEX_PREFIXES_SINCE, "an index can have a prefix"),
         (
             patch.limits.iter().flatten().any(LimitsPatch::sets_any),
             LIMITS_SINCE,

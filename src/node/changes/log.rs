@@ -114,7 +114,7 @@ impl Asking<'_> {
             request_id: request_id.unwrap_or_else(|| self.changes.new_request_id()),
             freshness: Freshness::default(),
         };
-        List { selection, limit, with_values, cursor: None, terms }
+        List { selection, limit, with_values, is_count: false, cursor: None, terms }
     }
 }
 

@@ -16,7 +16,7 @@ use crate::runtime::pace::Pace;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::messages::{BuildReport, ExactAnswer};
 use starling_protocol::exact::{BuildStep, GroupBuild, GroupIndexes, Work};
-use starling_protocol::index::{BuildState, IndexId};
+use starling_protocol::index::{BuildState, DeclaredIndex};
 use starling_storage::{KeyRange, ScanLimit};
 use starling_types::{Bucket, Key, Order};
 
@@ -122,7 +122,7 @@ impl Exact {
                 indexes.all.iter().map(|(it, build)| (it.id, build.state(head.keys))).collect();
             let is_outdated = indexes.are_replaced_by(&layout.stamp, declared);
             let running = indexes.all.into_iter().find_map(|(index, build)| match build {
-                GroupBuild::Running { after, .. } => Some((index.id, after)),
+                GroupBuild::Running { after, .. } => Some((index, after)),
                 _ => None,
             });
             if !is_outdated && running.is_none() {
@@ -134,8 +134,8 @@ impl Exact {
                 return None;
             }
             let work = match running.filter(|_| !is_outdated) {
-                Some((id, after)) => {
-                    Work::BuildIndex(self.next_step(member, copy?, id, after).await?)
+                Some((index, after)) => {
+                    Work::BuildIndex(self.next_step(member, copy?, &index, after).await?)
                 }
                 None => Work::DeclareIndexes(layout.stamp, declared.to_vec()),
             };
@@ -152,16 +152,17 @@ impl Exact {
         &self,
         member: &RunningMember,
         copy: u32,
-        id: IndexId,
+        index: &DeclaredIndex,
         after: Option<Key>,
     ) -> Option<BuildStep> {
         self.disk.refusal().is_none().then_some(())?;
-        let rest = after
-            .as_ref()
-            .map_or(KeyRange::all(), |key| KeyRange::all().resume_behind(key.as_bytes()));
+        let mut rest = KeyRange::prefix(index.definition.prefix().to_owned());
+        if let Some(key) = &after {
+            rest = rest.resume_behind(key.as_bytes());
+        }
         let read = self.state_copy(member.group, copy).values(&rest, Order::Ascending, STEP).await;
         let (values, has_more) = member.checked(copy, read)?;
         let keys = values.into_iter().map(|(key, state)| (key, state.head.revision)).collect();
-        Some(BuildStep { id, after, keys, is_last: !has_more })
+        Some(BuildStep { id: index.id, after, keys, is_last: !has_more })
     }
 }

@@ -21,6 +21,7 @@ mod disk_work;
 mod driver;
 mod indexing;
 mod operations;
+mod queries;
 mod routing;
 mod running;
 mod seats;

@@ -1,5 +1,6 @@
 //! Translates client requests in exact buckets into transactions and queries, and their results into responses.
 
+mod fields;
 mod freshness;
 mod memory;
 
@@ -13,6 +14,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use xxhash_rust::xxh3::xxh3_128;
 
+use self::fields::EditSources;
 use super::routing::reached;
 use super::{Exact, disk_of, holders, peer_with};
 use crate::layout::{Layout, Peer};
@@ -43,7 +45,7 @@ use starling_protocol::operation::{
     Acks, ExactFailure, OperationError, Reached, ReplicaOutcome, WriteAnswer,
 };
 use starling_types::{
-    Bucket, DOCUMENTS_SINCE, ERAS_SINCE, GroupId, IndexName, Key, KeyPath, Level, PartitionId,
+    Bucket, ERAS_SINCE, GroupId, IndexName, Key, KeyPath, LEADER_COUNTS_SINCE, Level, PartitionId,
 };
 
 /// How soon a wait for changes asks all members again, after one of them has failed.
@@ -153,18 +155,16 @@ impl Exact {
         let most_bytes = self.runtime.settings.max_value_bytes as u64;
         let operations: Vec<KeyOperation> =
             operations.into_iter().map(|it| it.into_key_operation(most_bytes)).collect();
-        let is_edit = |operation: &KeyOperation| matches!(operation.action, KeyAction::Edit { .. });
-        if call.layout.state.features.level() < DOCUMENTS_SINCE && operations.iter().any(is_edit) {
-            return Err(OperationError::LevelTooLow("values can be edited".into()));
-        }
+        let edits = EditSources::of(&operations);
+        edits.check_level(call.layout.state.features.level())?;
         let is_read = |operation: &KeyOperation| matches!(operation.action, KeyAction::Get);
         let keys: Vec<(Key, bool)> =
             operations.iter().map(|it| (it.key.clone(), is_read(it))).collect();
         let is_planted = self.runtime.instruments.has(PlantedBug::ReadsKeepReceipts);
-        let (end, is_replay) = if keys.iter().all(|(_, is_read)| *is_read) && !is_planted {
+        let (end, is_replay, notes) = if keys.iter().all(|(_, is_read)| *is_read) && !is_planted {
             let end = call.read_together(operations).await?;
             self.layout.refuse_reads_of(&bucket)?;
-            (end, false)
+            (end, false, Vec::new())
         } else {
             let outcome = call.transact(operations, intent, account).await?;
             if let TransactionEnd::Done(states) | TransactionEnd::Counted(states, _) = &outcome.end
@@ -172,9 +172,13 @@ impl Exact {
                 let revisions = states.iter().map(|state| state.head.revision);
                 call.note_seen(revisions.fold(call.seen_revision(), u64::max), None);
             }
-            (outcome.end, outcome.is_replay)
+            (outcome.end, outcome.is_replay, outcome.notes)
         };
-        call.results(&keys, end, is_replay)
+        let mut answer = call.results(&keys, end, is_replay)?;
+        if !notes.is_empty() {
+            Box::pin(edits.add_reports(&self.runtime.memory, &notes, &mut answer.results)).await;
+        }
+        Ok(answer)
     }
 
     /// Counts the live keys, after all writes that began earlier. In a closed bucket the count is final.
@@ -212,10 +216,11 @@ impl Exact {
         });
         let shares = call.share.take().into_iter().collect();
         let live = page.keys.into_iter().filter(|(_, state)| !call.has_expired(state));
-        let keys = live.map(|(key, state)| call.listed(key, state, list.with_values)).collect();
+        let (keys, counted) = call.list_or_count(&list, live);
         Ok(ListAnswer {
             is_rounded: false,
             keys,
+            counted,
             is_sorted: true,
             is_stale: call.is_stale,
             next,
@@ -233,17 +238,24 @@ impl Exact {
     ) -> Result<FoundPage, FindError> {
         let terms = RequestOptions { level: None, sloppy: None, ..list.terms.clone() };
         let mut call = self.begin(&list.selection.bucket, &terms, false)?;
-        let page = call.query(QueriedKeys::Indexed(range), list.limit, list.with_values).await?;
+        let asked = if list.is_count && call.layout.state.features.level() >= LEADER_COUNTS_SINCE {
+            QueriedKeys::Counted(range)
+        } else {
+            QueriedKeys::Indexed(range)
+        };
+        let page = call.query(asked, list.limit, list.with_values).await?;
         let last = match page.index_end {
             Some(IndexPageEnd::Read(last)) => last,
+            Some(IndexPageEnd::Counted(count, last)) => {
+                return Ok(FoundPage { counted: count as usize, last, ..FoundPage::default() });
+            }
             Some(IndexPageEnd::Failed(one, other)) => {
                 return Err(FindError::Failed(index.clone(), one, other));
             }
             Some(IndexPageEnd::Building) | None => return Err(FindError::Building(index.clone())),
         };
-        let keys =
-            page.keys.into_iter().map(|(key, state)| call.listed(key, state, list.with_values));
-        Ok(FoundPage { keys: keys.collect(), last, shares: call.share.into_iter().collect() })
+        let (keys, counted) = call.list_or_count(list, page.keys.into_iter());
+        Ok(FoundPage { keys, counted, last, shares: call.share.into_iter().collect() })
     }
 
     /// The keys in a list's bucket and prefix that have changed after a revision, including deleted keys.
@@ -592,6 +604,18 @@ impl BucketCall<'_> {
         }
     }
 
+    /// The keys of a page, or only their number.
+    fn list_or_count(
+        &self,
+        list: &List,
+        keys: impl Iterator<Item = (Key, KeyState)>,
+    ) -> (Vec<ListedKey>, usize) {
+        if list.is_count {
+            return (Vec::new(), keys.count());
+        }
+        (keys.map(|(key, state)| self.listed(key, state, list.with_values)).collect(), 0)
+    }
+
     fn listed(&self, key: Key, state: KeyState, with_body: bool) -> ListedKey {
         let head = state.head;
         let left_out = head.dot(self.group).zip(head.bytes).filter(|_| !with_body);
@@ -619,6 +643,7 @@ impl BucketCall<'_> {
             revision: Some(head.revision),
             counters: Counters::new(),
             session: self.freshness.session.clone().map(String::from),
+            unused_bound: None,
         })
     }
 

@@ -22,6 +22,9 @@ use starling_protocol::operation::Acks;
 use starling_storage::ScanLimit;
 use starling_types::{ERAS_SINCE, Key};
 
+/// The most expired values that a read removes with one command. The page of a count can have many more.
+pub(super) const MAX_EXPIRED: usize = 1_000;
+
 impl Exact {
     /// Responds to a node that works with the same cluster state.
     pub async fn answer(
@@ -146,6 +149,7 @@ impl Exact {
                 let longer = ExactQuery { limit, with_bodies: false, ..query.clone() };
                 expired = expired_in(&Box::pin(self.read(member, &longer)).await?, now_ms);
             }
+            expired.truncate(MAX_EXPIRED);
             matches!(member.propose(Work::Tidy(expired)).await, ExactAnswer::Taken).then_some(())?;
         }
     }
@@ -195,13 +199,19 @@ impl Exact {
             QueriedKeys::Indexed(range) => {
                 Box::pin(copy.find(range, query.limit.max(1) as usize)).await
             }
+            QueriedKeys::Counted(range) => {
+                let now_ms = self.runtime.shared_ms();
+                Box::pin(copy.count(range, query.limit.max(1) as usize, now_ms)).await
+            }
             QueriedKeys::Changed(after, prefix) => {
                 Box::pin(copy.changed(*after, prefix, query.limit as usize)).await
             }
         };
         let mut page = member.checked(number, page)?;
         let shown = match (&query.keys, &page.keys[..]) {
-            (QueriedKeys::Changed(..) | QueriedKeys::Indexed(_), _) => None,
+            (QueriedKeys::Changed(..) | QueriedKeys::Indexed(_) | QueriedKeys::Counted(_), _) => {
+                None
+            }
             _ if self.runtime.instruments.has(PlantedBug::RevisionTakenBeforeRead) => {
                 Some(revision)
             }

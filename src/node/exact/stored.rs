@@ -9,14 +9,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::disk::prefetch::next_to_warm;
-use starling_peer::messages::{ExactPage, IndexPageEnd, IndexRange};
+use starling_peer::messages::ExactPage;
 use starling_protocol::causality::Value;
 use starling_protocol::exact::{
-    Dated, EraHead, GroupBuild, GroupIndexes, KeyHead, KeyState, LogCommand, LogEntry, LogHead,
-    LogPayload, LogPosition, LogWrite, MOST_READ_BYTES, MOST_READ_MEMORY, MemberId, MemberLog,
-    RowName, StateHead, StateMachine, StateRow,
+    Dated, EraHead, KeyHead, KeyState, LogCommand, LogEntry, LogHead, LogPayload, LogPosition,
+    LogWrite, MOST_READ_BYTES, MOST_READ_MEMORY, MemberId, MemberLog, RowName, StateHead,
+    StateMachine, StateRow,
 };
-use starling_protocol::index::positions_after;
 use starling_storage::schema::CopyKeys;
 use starling_storage::{
     Batch, Cached, CommitError, KeyRange, ReadError, ScanLimit, Snapshot, Space, Store, frame,
@@ -96,7 +95,7 @@ pub(super) struct StateCopy<'a> {
 }
 
 impl StateCopy<'_> {
-    async fn get<T: DeserializeOwned>(
+    pub async fn get<T: DeserializeOwned>(
         self,
         space: Space,
         key: Bytes,
@@ -189,7 +188,7 @@ impl StateCopy<'_> {
         })
     }
 
-    async fn row_in(
+    pub async fn row_in(
         self,
         snapshot: &dyn Snapshot,
         name: RowName,
@@ -199,7 +198,7 @@ impl StateCopy<'_> {
     }
 
     /// Prefetches the values or deletions of the next keys, in a loop that reads them one by one and is now at `index`.
-    async fn warm_ahead(self, index: usize, keys: &[Key]) {
+    pub async fn warm_ahead(self, index: usize, keys: &[Key]) {
         let Some(next) = next_to_warm(index, keys) else { return };
         let value_row = |key: &Key| self.keys.row(&RowName::Value(key.clone()));
         self.store.warm(Space::Exact, next.iter().map(value_row).collect()).await;
@@ -209,87 +208,6 @@ impl StateCopy<'_> {
         let key_row = |key: &Key| self.keys.row(&RowName::Key(key.clone()));
         let deletions = next.iter().filter(has_no_value).map(key_row).collect();
         self.store.warm(Space::Exact, deletions).await;
-    }
-
-    /// The declarations of the indexes, and their progress.
-    pub async fn indexes(self) -> Result<GroupIndexes, ExactStoreError> {
-        indexes_in(self.get(Space::Exact, self.keys.row(&RowName::Indexes)).await?)
-    }
-
-    /// The first keys in a range of an index with their values, from one snapshot.
-    pub async fn find(
-        self,
-        range: &IndexRange,
-        limit: usize,
-    ) -> Result<ExactPage, ExactStoreError> {
-        let snapshot = self.store.snapshot_without_records()?;
-        let page_of = |keys, end| ExactPage { keys, index_end: Some(end), ..ExactPage::default() };
-        match indexes_in(self.row_in(&*snapshot, RowName::Indexes).await?)?
-            .build_of(range.id)
-            .cloned()
-        {
-            Some(GroupBuild::Ended) => {}
-            Some(GroupBuild::Failed(one, other)) => {
-                return Ok(page_of(Vec::new(), IndexPageEnd::Failed(one, other)));
-            }
-            Some(GroupBuild::Running { .. }) | None => {
-                return Ok(page_of(Vec::new(), IndexPageEnd::Building));
-            }
-        }
-        let (entries, limit) = self.index_entries(&*snapshot, range, limit + 1).await?;
-        let (mut keys, mut bytes) = (Vec::with_capacity(entries.len()), 0);
-        let named: Vec<Key> = entries.iter().take(limit).map(|(_, key)| key.clone()).collect();
-        for (index, key) in named.iter().cloned().enumerate() {
-            self.warm_ahead(index, &named).await;
-            let Some(StateRow::Value(head, value)) =
-                self.row_in(&*snapshot, RowName::Value(key.clone())).await?
-            else {
-                return Err(ExactStoreError::Damaged);
-            };
-            bytes += key.memory_bytes() + value.memory_bytes();
-            keys.push((key, KeyState { head, value: Some(value) }));
-            if bytes >= PAGE_BYTES {
-                break;
-            }
-        }
-        let last = entries[..keys.len()].last().filter(|_| keys.len() < entries.len());
-        Ok(page_of(keys, IndexPageEnd::Read(last.map(|(position, _)| position.clone()))))
-    }
-
-    /// The first `count` index entries in the range whose keys start with `range.key_prefix`, as (position, key) pairs.
-    /// The last one only shows that more follow. Long entries lower the count, so this also returns the page's new limit.
-    async fn index_entries(
-        self,
-        snapshot: &dyn Snapshot,
-        range: &IndexRange,
-        mut count: usize,
-    ) -> Result<(Vec<(Bytes, Key)>, usize), ExactStoreError> {
-        let (mut entries, mut positions, mut bytes) = (Vec::new(), range.positions.clone(), 0);
-        let most =
-            if range.key_prefix.is_empty() { ScanLimit { entries: count, ..PAGE } } else { PAGE };
-        loop {
-            let rows = self.keys.index_entries(range.id, &positions);
-            let page = snapshot.walk(Space::Exact, rows, range.order, most).await?;
-            for (row, stored) in &page.entries {
-                let StateRow::IndexEntry(key) = decode(stored)? else {
-                    return Err(ExactStoreError::Damaged);
-                };
-                if key.as_bytes().starts_with(&range.key_prefix) && entries.len() < count {
-                    bytes += row.len() + stored.len();
-                    entries.push((CopyKeys::position_of_entry(row), key));
-                    if bytes >= PAGE_BYTES {
-                        count = count.min(entries.len() + 1);
-                    }
-                }
-            }
-            let Some((last, _)) =
-                page.entries.last().filter(|_| page.next.is_some() && entries.len() < count)
-            else {
-                return Ok((entries, count - 1));
-            };
-            positions =
-                positions_after(&positions, &CopyKeys::position_of_entry(last), range.order);
-        }
     }
 
     /// The first values of a range, from one snapshot, and whether there are more.
@@ -422,14 +340,6 @@ fn parse_change((row, stored): &(Bytes, Bytes)) -> Result<(u64, Key), ExactStore
     match (CopyKeys::revision_of_change(row), decode(stored)?) {
         (Some(revision), StateRow::Change(key)) => Ok((revision, key)),
         _ => Err(ExactStoreError::Damaged),
-    }
-}
-
-fn indexes_in(row: Option<StateRow>) -> Result<GroupIndexes, ExactStoreError> {
-    match row {
-        Some(StateRow::Indexes(indexes)) => Ok(indexes),
-        Some(_) => Err(ExactStoreError::Damaged),
-        None => Ok(GroupIndexes::default()),
     }
 }
 

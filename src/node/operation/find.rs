@@ -11,6 +11,8 @@ use starling_types::{Bucket, IndexName, Key};
 #[derive(Debug, Default)]
 pub(crate) struct FoundPage {
     pub keys: Vec<ListedKey>,
+    /// The number of keys that were counted instead.
+    pub counted: usize,
     /// The position after which the next page begins; `None` if this is the last page.
     pub last: Option<Bytes>,
     /// The memory reserved for the values.

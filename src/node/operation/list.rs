@@ -14,6 +14,8 @@ pub struct List {
     pub limit: usize,
     /// Whether the values' bodies are wanted.
     pub with_values: bool,
+    /// The page has only the number of its keys.
+    pub is_count: bool,
     /// Where the previous page ended.
     pub cursor: Option<String>,
     pub terms: RequestOptions,
@@ -42,6 +44,8 @@ pub struct ListedKey {
 pub struct ListAnswer {
     /// May be short or empty, if the scan took too long.
     pub keys: Vec<ListedKey>,
+    /// The number of keys that were counted instead of listed.
+    pub counted: usize,
     /// Whether the keys are in byte order across all pages.
     pub is_sorted: bool,
     /// One member of an exact bucket was read without asking the others.
@@ -54,6 +58,13 @@ pub struct ListAnswer {
     pub shares: Vec<Share>,
     /// Only an exact bucket sets this.
     pub freshness: ReadFreshness,
+}
+
+impl ListAnswer {
+    /// The number of keys on the page, whether they were listed or counted.
+    pub const fn key_count(&self) -> usize {
+        self.keys.len() + self.counted
+    }
 }
 
 /// Why keys were not listed.

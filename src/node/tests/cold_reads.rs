@@ -101,8 +101,14 @@ async fn a_query_of_an_index_reads_its_keys_at_the_same_time() {
             end: None,
             order: Order::Ascending,
         };
-        let list =
-            List { selection, limit: 100, with_values: true, cursor: None, terms: terms(None) };
+        let list = List {
+            selection,
+            limit: 100,
+            with_values: true,
+            is_count: false,
+            cursor: None,
+            terms: terms(None),
+        };
         let query = IndexQuery::new(IndexName::new("i").unwrap(), &QueryParts::default()).unwrap();
         let (reads, page) = disk_reads_in_a_row(world.member(1).node.find(list, query)).await;
         assert_eq!(page.unwrap().keys.len(), keys.len());

@@ -1,6 +1,8 @@
 //! Indexes on whole nodes: declarations, queries, and interaction with other features. `rules.rs` tests races.
 
+mod counts;
 mod memory;
+mod prefixes;
 mod rules;
 
 use std::time::Duration;
@@ -54,7 +56,7 @@ async fn put(world: &World, key: &str, term: Json) {
 fn first_page(limit: usize, order: Order) -> List {
     let selection =
         Selection { bucket: bucket(), prefix: Bytes::new(), start: Bytes::new(), end: None, order };
-    List { selection, limit, with_values: true, cursor: None, terms: terms(None) }
+    List { selection, limit, with_values: true, is_count: false, cursor: None, terms: terms(None) }
 }
 
 async fn page(

@@ -20,6 +20,7 @@ pub(super) fn all_of(bucket: &str, limit: usize) -> List {
         },
         limit,
         with_values: false,
+        is_count: false,
         cursor: None,
         terms: terms(None),
     }

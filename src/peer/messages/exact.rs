@@ -104,6 +104,8 @@ pub enum QueriedKeys {
     Each(Vec<Key>),
     /// The keys at some positions of an index, all at one moment. Since version 14.
     Indexed(IndexRange),
+    /// Counts those keys. The page has only keys whose values have expired, for the leader to remove. Since version 16.
+    Counted(IndexRange),
 }
 
 /// The result of a query.
@@ -167,6 +169,7 @@ impl ExactAnswer {
     /// The first protocol version that can encode this response.
     pub(super) const fn since(&self) -> u8 {
         match self {
+            Self::Indexed(_, IndexPageEnd::Counted(..)) => 16,
             Self::Stored(..)
             | Self::Confirmed(..)
             | Self::TooFewCopies(_)
@@ -299,6 +302,11 @@ impl ExactAsk {
                 if it.terms.level >= ACCOUNTS_SINCE =>
             {
                 15
+            }
+            Self::Read(query) | Self::ReadStale(query) | Self::Relay(Relayed::Read(query))
+                if matches!(query.keys, QueriedKeys::Counted(_)) =>
+            {
+                16
             }
             Self::CopyOver(..) => 15,
             Self::Transact(transaction) if transaction.operations.iter().any(is_edit) => 14,

@@ -76,4 +76,6 @@ pub enum IndexPageEnd {
     Building,
     /// Nothing was read: building the unique index failed, because these two keys have the same term.
     Failed(Key, Key),
+    /// Takes the place of [`Self::Read`] if this many keys were only counted. Since version 16.
+    Counted(u32, Option<Bytes>),
 }

@@ -26,17 +26,26 @@ pub struct IndexChange {
 pub struct IndexEdit {
     pub fields: Option<Vec<String>>,
     pub is_unique: Option<bool>,
+    /// An empty one stands for all keys.
+    pub prefix: Option<String>,
 }
 
 impl IndexEdit {
     fn applied(&self, present: Option<&IndexDefinition>) -> Result<IndexDefinition, String> {
         let fields = self.fields.clone().or_else(|| present.map(IndexDefinition::pointers));
         let is_unique = self.is_unique.or_else(|| present.map(IndexDefinition::is_unique));
-        IndexDefinition::new(&fields.unwrap_or_default(), is_unique.unwrap_or_default())
+        let prefix = self.prefix.as_deref().or_else(|| present.map(IndexDefinition::prefix));
+        IndexDefinition::new(&fields.unwrap_or_default(), is_unique.unwrap_or_default())?
+            .with_prefix(prefix.unwrap_or_default().into())
     }
 }
 
 impl IndexChange {
+    /// Whether the change limits an index to a key prefix.
+    pub fn sets_a_prefix(&self) -> bool {
+        self.named.values().flatten().flat_map(|edit| &edit.prefix).any(|it| !it.is_empty())
+    }
+
     /// The indexes of a bucket after this change, in the order of their names.
     ///
     /// # Errors

@@ -110,9 +110,9 @@ impl DocumentWrite {
                 DocumentChange::Edit(DocumentEdit::parse_by(plain_body(value)?, rules)?)
             }
         };
-        if matches!(&change, DocumentChange::Edit(edit) if edit.has_bounds()) {
+        if matches!(&change, DocumentChange::Edit(edit) if !edit.conditions.is_empty()) {
             return Err(DocumentError::Invalid(
-                "at_least and at_most need an exact bucket, because the replicas of a document bucket count at the same time; \
+                "expect, at_least and at_most need an exact bucket, because the replicas of a document bucket take edits at the same time; \
                  use an empty bucket after `starling bucket set BUCKET --exact true`"
                     .into(),
             ));

@@ -1,25 +1,21 @@
 //! Parses an edit, and does the checks that don't depend on the stored value.
 
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
-use serde::de::IgnoredAny;
-
+use super::conditions::{FieldCondition, FieldTest};
 use super::json::{self, Json, JsonRules, SourceKind, quoted, shortened};
 use super::{
     DocumentError, DocumentLimit, JsonType, MOST_DOCUMENT_BYTES, MOST_LEVELS, MOST_OBJECTS,
     MOST_PATHS,
 };
 use crate::causality::Value;
-use crate::json_text::without_byte_order_mark;
 
 const EDIT: SourceKind = SourceKind {
     demand: "an edit is a JSON object",
     advice: r#"send one such as {"increment": {"/visits": 1}}"#,
     // One extra level: a top-level field's value is at depth 1 in the document, but at depth 2 in an edit.
     most_levels: MOST_LEVELS + 1,
-    // Allow for the edit's own objects: one for each of the six operations that take an object of paths.
+    // Allow for the edit's own objects. Members of all releases must refuse the same edits, so this number never changes.
     most_objects: MOST_OBJECTS + 6,
 };
 
@@ -28,7 +24,7 @@ const EDIT: SourceKind = SourceKind {
 pub struct DocumentEdit {
     /// No path contains another, so their order does not matter.
     pub(super) actions: BTreeMap<Pointer, PathAction>,
-    pub(super) bounds: Vec<Bound>,
+    pub(super) conditions: Vec<FieldCondition>,
     /// Also holds for the value that is edited.
     pub(super) rules: JsonRules,
 }
@@ -52,16 +48,6 @@ pub(super) enum PathAction {
     },
     Set(Json),
     Delete,
-}
-
-/// An `at_least` or `at_most` condition on a number in the edited document.
-#[derive(Clone, Debug)]
-pub(super) struct Bound {
-    pub path: Pointer,
-    /// The text of a number.
-    pub limit: String,
-    /// The ordering, relative to `limit`, that fails the condition: `Less` for `at_least`, `Greater` for `at_most`.
-    pub outside: Ordering,
 }
 
 fn invalid<T>(why: String) -> Result<T, DocumentError> {
@@ -92,7 +78,7 @@ impl DocumentEdit {
                 edit.add(&operation, Pointer::parse(path)?, operand)?;
             }
         }
-        let paths = edit.actions.keys().chain(edit.bounds.iter().map(|bound| &bound.path));
+        let paths = edit.actions.keys().chain(edit.conditions.iter().map(|it| &it.path));
         match paths.collect::<BTreeSet<_>>().len() {
             0 => {
                 return invalid(
@@ -125,26 +111,10 @@ impl DocumentEdit {
         Self::parse(plain_body(value)?)
     }
 
-    /// Whether the edit has `at_least` or `at_most`.
-    pub fn has_bounds(&self) -> bool {
-        !self.bounds.is_empty()
-    }
-
     /// Whether the edit has no other operation than `increment`.
     pub fn has_only_increments(&self) -> bool {
         let is_increment = |action: &PathAction| matches!(action, PathAction::Increment(_));
-        !self.has_bounds() && self.actions.values().all(is_increment)
-    }
-
-    /// Whether the JSON of a valid edit has `at_least` or `at_most`. Builds nothing, unlike [`Self::parse`].
-    pub fn names_bounds(source: &[u8]) -> bool {
-        #[derive(Deserialize)]
-        struct Bounds {
-            at_least: Option<IgnoredAny>,
-            at_most: Option<IgnoredAny>,
-        }
-        let found = serde_json::from_slice(without_byte_order_mark(source));
-        found.is_ok_and(|Bounds { at_least, at_most }| at_least.or(at_most).is_some())
+        self.conditions.is_empty() && self.actions.values().all(is_increment)
     }
 
     /// The paths that the edit increments, with their amounts.
@@ -181,13 +151,16 @@ impl DocumentEdit {
                 PathAction::Elements { removed: removed.into_iter().collect(), added: Vec::new() }
             }
             ("add" | "remove", _) => return wrong(r#"a list of elements, such as ["new"]"#),
-            (_, Json::Scalar(limit)) if is_number => {
-                let outside =
-                    if operation == "at_least" { Ordering::Less } else { Ordering::Greater };
-                self.bounds.push(Bound { path, limit, outside });
+            (_, operand) => {
+                let test = match (operation, operand) {
+                    ("expect", expected) => FieldTest::Expect(expected),
+                    ("at_least", Json::Scalar(limit)) if is_number => FieldTest::AtLeast(limit),
+                    ("at_most", Json::Scalar(limit)) if is_number => FieldTest::AtMost(limit),
+                    _ => return wrong("a number"),
+                };
+                self.conditions.push(FieldCondition { path, test });
                 return Ok(());
             }
-            _ => return wrong("a number"),
         };
         match (self.actions.get_mut(&path), action) {
             (None, action) => drop(self.actions.insert(path, action)),
@@ -233,7 +206,7 @@ fn operands_of(operation: &str, operands: Json) -> Result<Vec<(String, Json)>, D
             }
         }
         ("delete", _) => return no_list(),
-        ("increment" | "add" | "remove" | "set" | "at_least" | "at_most", operands) => {
+        ("increment" | "add" | "remove" | "set" | "expect" | "at_least" | "at_most", operands) => {
             match operands {
                 Json::Object(paths) => paths.into_iter().collect(),
                 _ => {
@@ -245,7 +218,7 @@ fn operands_of(operation: &str, operands: Json) -> Result<Vec<(String, Json)>, D
         }
         (other, _) => {
             return invalid(format!(
-                "an edit has no operation {}; it has increment, add, remove, set, delete, at_least and at_most",
+                "an edit has no operation {}; it has increment, add, remove, set, delete, expect, at_least and at_most",
                 quoted(other)
             ));
         }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 
 use super::{DocumentError, DocumentLimit, JsonType, MOST_OBJECTS, MOST_SOURCE_BYTES};
+use crate::index::are_equal_numbers;
 use crate::json_text::{string_bytes, without_byte_order_mark};
 use starling_types::{FeatureLevel, LENIENT_JSON_SINCE};
 
@@ -64,6 +65,21 @@ impl Json {
         }
     }
 
+    /// JSON equality. Numbers are compared as in an index, so `1` equals `1.0`.
+    pub fn equals(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Scalar(one), Self::Scalar(other)) => are_equal(one, other),
+            (Self::Array(one), Self::Array(other)) => {
+                one.len() == other.len() && one.iter().zip(other).all(|(a, b)| are_equal(a, b))
+            }
+            (Self::Object(one), Self::Object(other)) => {
+                one.keys().eq(other.keys())
+                    && one.values().zip(other.values()).all(|(a, b)| a.equals(b))
+            }
+            _ => false,
+        }
+    }
+
     /// The length of the canonical text.
     pub fn length(&self) -> usize {
         let mut length = 0;
@@ -94,6 +110,37 @@ impl Json {
         self.write(&mut |part| text.push_str(part));
         text
     }
+}
+
+/// Whether two canonical texts differ at most in how their numbers are written.
+fn are_equal(mut one: &str, mut other: &str) -> bool {
+    while !one.is_empty() && !other.is_empty() {
+        let (mine, theirs) = (take_token(&mut one), take_token(&mut other));
+        if mine != theirs
+            && !(is_number(mine) && is_number(theirs) && are_equal_numbers(mine, theirs))
+        {
+            return false;
+        }
+    }
+    one == other
+}
+
+/// Takes a string, a number or one other character from the start of a canonical text.
+fn take_token<'a>(text: &mut &'a str) -> &'a str {
+    let length = if text.starts_with('"') {
+        string_length(text.as_bytes())
+    } else if is_number(text) {
+        text.find([',', ']', '}']).unwrap_or(text.len())
+    } else {
+        1
+    };
+    let (token, rest) = text.split_at(length);
+    *text = rest;
+    token
+}
+
+fn is_number(text: &str) -> bool {
+    matches!(text.as_bytes().first(), Some(b'-' | b'0'..=b'9'))
 }
 
 /// The value of a scalar, if it is an integer of at most 128 bits.

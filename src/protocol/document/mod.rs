@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `json.rs` | parses JSON, and writes its canonical form |
 //! | `edit.rs`, `plain.rs` | parse an edit, and apply it to plain JSON |
+//! | `conditions.rs` | checks `expect` and the bounds of an edit |
 //! | `state.rs`, `codec.rs` | the parts of a state, the JSON that they show, and their bytes |
 //! | `join.rs`, `receipts.rs` | join siblings, and count a repeated increment once |
 //! | `draft.rs`, `change.rs` | make the next state from clients' writes |
@@ -19,6 +20,7 @@
 
 mod change;
 mod codec;
+mod conditions;
 mod draft;
 mod edit;
 mod join;
@@ -37,12 +39,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use conditions::{FieldNote, FieldReport, NamedConditions};
 pub use draft::{
     DocumentDraft, DocumentWrite, DocumentWriter, NO_ACTOR, Replay, check_document, context_holds,
 };
 pub use edit::DocumentEdit;
 pub use json::JsonRules;
 pub use memory::{memory_for_record, memory_for_source};
+pub(crate) use plain::{EditOutcome, edit_with_note};
 pub use plain::{edit_value, increment_value};
 pub use receipts::Sender;
 pub use state::DocumentState;

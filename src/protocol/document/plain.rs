@@ -1,8 +1,7 @@
 //! Applies an edit to plain JSON. This defines what an edit means, in both kinds of bucket.
 
-use std::cmp::Ordering;
-
-use super::edit::{Bound, DocumentEdit, PathAction, Pointer};
+use super::conditions::FieldNote;
+use super::edit::{DocumentEdit, PathAction, Pointer};
 use super::json::{self, Fields, Json, JsonRules, SourceKind};
 use super::{
     Counters, DocumentError, DocumentLimit, JSON_TYPE, JsonType, MOST_DOCUMENT_BYTES,
@@ -50,7 +49,14 @@ impl DocumentSize {
     }
 }
 
-/// Edits the value of a key in an exact bucket. Returns `None` if the result is outside the edit's bounds.
+/// The outcome of an edit of plain JSON.
+pub(crate) struct EditOutcome {
+    /// `None` if a condition has failed.
+    pub result: Option<(Value, Counters)>,
+    pub note: Option<FieldNote>,
+}
+
+/// Edits the value of a key in an exact bucket. Returns `None` if one of the edit's conditions fails.
 ///
 /// # Errors
 /// Any [`DocumentError`] that depends on the stored value. `most_bytes` is the setting `max_value_bytes`.
@@ -59,16 +65,26 @@ pub fn edit_value(
     edit: &DocumentEdit,
     most_bytes: usize,
 ) -> Result<Option<(Value, Counters)>, DocumentError> {
+    Ok(edit_with_note(value, edit, most_bytes)?.result)
+}
+
+pub(crate) fn edit_with_note(
+    value: Option<Value>,
+    edit: &DocumentEdit,
+    most_bytes: usize,
+) -> Result<EditOutcome, DocumentError> {
     let mut fields = match &value {
         None => Fields::new(),
         Some(value) if value.content_encoding.is_some() => return Err(DocumentError::NoObject),
         Some(value) => parse_stored(&value.body, edit.rules)?,
     };
+    if let note @ Some(_) = edit.check_expect(&fields)? {
+        return Ok(EditOutcome { result: None, note });
+    }
     let counters = edit.apply(&mut fields)?;
-    for bound in &edit.bounds {
-        if !bound.holds(&fields, edit.rules)? {
-            return Ok(None);
-        }
+    let note = edit.check_bounds(&fields)?;
+    if note.is_some_and(FieldNote::has_failed) {
+        return Ok(EditOutcome { result: None, note });
     }
     let (text, mut value) = (json::text_of(&fields), value.unwrap_or_default());
     DocumentSize::of(&fields).check(DocumentSize { bytes: value.body.len(), objects: 0 })?;
@@ -79,7 +95,10 @@ pub fn edit_value(
         .content_type
         .filter(|named| named.contains("json"))
         .or(Some(Text::from_static(JSON_TYPE)));
-    Ok(Some((Value { body: text.into(), ..value.rewritten() }, counters)))
+    Ok(EditOutcome {
+        result: Some((Value { body: text.into(), ..value.rewritten() }, counters)),
+        note,
+    })
 }
 
 /// Applies an edit with only increments to a value of an `lww` bucket.
@@ -126,7 +145,7 @@ impl DocumentEdit {
         self.actions.keys().filter_map(counter).collect()
     }
 
-    /// Does all operations, or none. Bounds are not checked.
+    /// Does all operations, or none. Conditions are not checked.
     pub(super) fn apply(&self, document: &mut Fields) -> Result<Counters, DocumentError> {
         let mut counters = Counters::new();
         for (path, action) in &self.actions {
@@ -165,45 +184,11 @@ impl DocumentEdit {
     }
 }
 
-impl Bound {
-    fn holds(&self, document: &Fields, rules: JsonRules) -> Result<bool, DocumentError> {
-        let number = match find(document, &self.path)? {
-            None => "0",
-            Some(found @ Json::Scalar(text))
-                if matches!(found.json_type(), JsonType::Integer | JsonType::Number) =>
-            {
-                text
-            }
-            Some(found) => return Err(wrong_type(self.path.to_string(), found, JsonType::Integer)),
-        };
-        let order = match (json::integer(number), json::integer(&self.limit)) {
-            (Some(number), Some(limit)) => Some(number.cmp(&limit)),
-            _ if rules == JsonRules::Lenient && is_integer(number) && is_integer(&self.limit) => {
-                Some(compare_integers(number, &self.limit))
-            }
-            _ => number.parse::<f64>().ok().partial_cmp(&self.limit.parse().ok()),
-        };
-        Ok(order != Some(self.outside))
-    }
-}
-
-fn is_integer(number: &str) -> bool {
-    !number.contains(['.', 'e', 'E'])
-}
-
-/// Compares JSON integers of any length. They have no leading zeros.
-fn compare_integers(one: &str, other: &str) -> Ordering {
-    let by_digits = |one: &str, other: &str| (one.len(), one).cmp(&(other.len(), other));
-    match (one.strip_prefix('-'), other.strip_prefix('-')) {
-        (None, None) => by_digits(one, other),
-        (Some(one), Some(other)) => by_digits(other, one),
-        (Some(_), None) => Ordering::Less,
-        (None, Some(_)) => Ordering::Greater,
-    }
-}
-
 /// The value at a path; `None` if it or a parent is missing.
-fn find<'a>(document: &'a Fields, path: &Pointer) -> Result<Option<&'a Json>, DocumentError> {
+pub(super) fn find<'a>(
+    document: &'a Fields,
+    path: &Pointer,
+) -> Result<Option<&'a Json>, DocumentError> {
     let ((parents, name), mut fields) = (path.split(), document);
     for (index, parent) in parents.iter().enumerate() {
         match fields.get(parent) {
@@ -235,6 +220,6 @@ fn object_in<'a>(fields: &'a mut Fields, name: &str) -> &'a mut Fields {
     }
 }
 
-fn wrong_type(path: String, found: &Json, needed: JsonType) -> DocumentError {
+pub(super) fn wrong_type(path: String, found: &Json, needed: JsonType) -> DocumentError {
     DocumentError::WrongType { path, found: found.json_type(), needed }
 }

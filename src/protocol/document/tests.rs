@@ -1,5 +1,6 @@
 //! Replicas that write documents and merge their records, without a network.
 
+mod conditions;
 mod edits;
 mod laws;
 mod memory;

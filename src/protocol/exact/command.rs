@@ -1,7 +1,7 @@
 //! The commands in the log of an exact bucket, and their outcomes.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::era::NewEra;
@@ -9,7 +9,7 @@ use super::indexes::BuildStep;
 use super::rows::Dated;
 use crate::causality::{Context, Dot, Intent, Value};
 use crate::cluster::StateStamp;
-use crate::document::{Counters, DocumentError};
+use crate::document::{Counters, DocumentError, FieldNote};
 use crate::index::DeclaredIndex;
 use crate::operation::{Condition, EtagSet, Seen};
 use starling_types::{
@@ -152,7 +152,7 @@ pub enum KeyAction {
     Touch(Lifespan),
     /// Deletes the value.
     Delete,
-    /// Edits a JSON value. Fails like a condition if the result is outside the edit's bounds. Since feature level 3.
+    /// Edits a JSON value. Fails like a condition if one of the edit's conditions does. Since feature level 3.
     Edit {
         /// The JSON of the edit.
         source: Bytes,
@@ -259,13 +259,52 @@ impl TransactionEnd {
 }
 
 /// The response to a transaction.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(from = "WrittenOutcome")]
 pub struct TransactionOutcome {
     pub end: TransactionEnd,
     /// Whether this is the stored outcome of an earlier request with the same `Idempotency-Key`.
     pub is_replay: bool,
     /// How many keys of the bucket had values afterwards.
     pub keys: u64,
+    /// The notes of edits, by operation index. Since feature level 5.
+    pub notes: Vec<(u32, FieldNote)>,
+}
+
+/// A [`TransactionOutcome`] as it is stored and sent.
+#[derive(Deserialize)]
+struct WrittenOutcome(TransactionEnd, WrittenReplay, u64);
+
+/// The first two variants encode like the `is_replay` that release 0.5.0 has in this position.
+#[derive(Serialize, Deserialize)]
+enum WrittenReplay {
+    First,
+    Replay,
+    WithNotes { is_replay: bool, notes: Vec<(u32, FieldNote)> },
+}
+
+impl Serialize for TransactionOutcome {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let replay = if !self.notes.is_empty() {
+            WrittenReplay::WithNotes { is_replay: self.is_replay, notes: self.notes.clone() }
+        } else if self.is_replay {
+            WrittenReplay::Replay
+        } else {
+            WrittenReplay::First
+        };
+        (&self.end, replay, self.keys).serialize(to)
+    }
+}
+
+impl From<WrittenOutcome> for TransactionOutcome {
+    fn from(WrittenOutcome(end, replay, keys): WrittenOutcome) -> Self {
+        let (is_replay, notes) = match replay {
+            WrittenReplay::First => (false, Vec::new()),
+            WrittenReplay::Replay => (true, Vec::new()),
+            WrittenReplay::WithNotes { is_replay, notes } => (is_replay, notes),
+        };
+        Self { end, is_replay, keys, notes }
+    }
 }
 
 impl KeyState {
@@ -343,6 +382,17 @@ mod tests {
             assert_eq!(postcard::to_stdvec(&old), postcard::to_stdvec(&ttl));
             let new = TransactionTerms { level: ACCOUNTS_SINCE, ..old };
             assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&new).expect("encodes")), Ok(new));
+        }
+    }
+
+    #[test]
+    fn an_outcome_without_notes_has_the_bytes_of_release_0_5_0() {
+        for is_replay in [false, true] {
+            let end = TransactionEnd::Done(vec![KeyState::default()]);
+            let old = postcard::to_stdvec(&(&end, is_replay, 300_u64)).expect("encodes");
+            let outcome = TransactionOutcome { end, is_replay, keys: 300, notes: Vec::new() };
+            assert_eq!(postcard::to_stdvec(&outcome).as_ref(), Ok(&old));
+            assert_eq!(postcard::from_bytes(&old), Ok(outcome));
         }
     }
 

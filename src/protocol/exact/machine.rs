@@ -21,7 +21,7 @@ use super::command::{
 use super::era::{CLOCK_STEP_MS, ReceiptClock};
 use super::rows::{Dated, DatedRow, RowName, StateHead, StateRow};
 use crate::causality::{Hlc, Value};
-use crate::document::memory_for_source;
+use crate::document::{FieldNote, memory_for_source};
 use starling_types::{ACCOUNTS_SINCE, GroupId, HlcStamp, Key};
 
 /// The interval at which an active session's date is refreshed.
@@ -250,7 +250,13 @@ impl StateMachine {
         true
     }
 
-    fn transact(&mut self, transaction: Transaction, time_ms: u64) -> TransactionEnd {
+    /// Executes a transaction, and stores the notes of its edits in `notes`.
+    fn transact(
+        &mut self,
+        transaction: Transaction,
+        time_ms: u64,
+        notes: &mut Vec<(u32, FieldNote)>,
+    ) -> TransactionEnd {
         let Transaction { terms, operations, intent, .. } = transaction;
         if self.reads_too_much(&operations, terms) {
             return TransactionEnd::TooLarge;
@@ -270,7 +276,9 @@ impl StateMachine {
         let writes = writes.filter(|(_, it)| !matches!(it.action, KeyAction::Get));
         let writes: Vec<(u32, Key)> = writes.map(|(place, it)| (place, it.key.clone())).collect();
         let mut draft = Draft::new(self, time_ms, terms);
-        let done = match draft.perform_all(operations) {
+        let performed = draft.perform_all(operations);
+        *notes = std::mem::take(&mut draft.notes);
+        let done = match performed {
             Ok(done) => done,
             Err(refused) => return refused,
         };
@@ -285,7 +293,9 @@ impl StateMachine {
         let expired = match self.check_claims(&positions, time_ms) {
             Ok(expired) => expired,
             Err(Duplicate { index, holder, key }) => {
-                let place = writes.iter().rfind(|(_, it)| *it == key || *it == holder);
+                let is_to_blame =
+                    |it: &Key| (*it == key || *it == holder) && written.contains_key(it);
+                let place = writes.iter().rfind(|(_, it)| is_to_blame(it));
                 return TransactionEnd::NotUnique(place.map_or(0, |(place, _)| *place), index);
             }
         };

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::number::NumberRules;
-use starling_types::{FeatureLevel, IndexName, LONG_INTEGERS_SINCE};
+use starling_types::{FeatureLevel, IndexName, Key, LONG_INTEGERS_SINCE};
 
 /// The maximum number of indexes per bucket.
 pub const MOST_INDEXES: usize = 8;
@@ -14,6 +14,9 @@ pub(super) const MAX_FIELDS: usize = 4;
 
 /// The longest JSON Pointer, in bytes.
 const MAX_POINTER_BYTES: usize = 256;
+
+/// The longest key prefix, in bytes.
+const MAX_PREFIX_BYTES: usize = 256;
 
 /// The maximum number of segments in a JSON Pointer. Each segment reparses a part of the value.
 const MAX_STEPS: usize = 32;
@@ -41,7 +44,7 @@ pub struct DeclaredIndex {
     pub definition: IndexDefinition,
 }
 
-/// The fields of an index, and whether it is unique.
+/// The fields of an index, the keys that it covers, and whether it is unique.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "WrittenDefinition", into = "WrittenDefinition")]
 pub struct IndexDefinition {
@@ -49,27 +52,53 @@ pub struct IndexDefinition {
     pub(super) fields: Vec<Vec<String>>,
     is_unique: bool,
     pub(super) numbers: NumberRules,
+    /// Only keys that begin with this have rows.
+    prefix: String,
 }
 
-/// An [`IndexDefinition`] as it is stored and sent. The flags are in the byte in which release 0.4.0 has `is_unique`.
+/// An [`IndexDefinition`] as it is stored and sent.
 #[derive(Serialize, Deserialize)]
-struct WrittenDefinition(Vec<Vec<String>>, u8);
+struct WrittenDefinition(Vec<Vec<String>>, WrittenOptions);
 
-const UNIQUE: u8 = 1;
-const EXACT_NUMBERS: u8 = 2;
+/// The first two variants encode like the `is_unique` that release 0.4.0 has in this position.
+#[derive(Serialize, Deserialize)]
+enum WrittenOptions {
+    Rounded,
+    RoundedUnique,
+    Exact,
+    ExactUnique,
+    /// Since feature level 5, at which the numbers of all new indexes are exact.
+    WithPrefix {
+        is_unique: bool,
+        prefix: String,
+    },
+}
 
 impl From<IndexDefinition> for WrittenDefinition {
-    fn from(IndexDefinition { fields, is_unique, numbers }: IndexDefinition) -> Self {
-        let unique = if is_unique { UNIQUE } else { 0 };
-        Self(fields, if numbers == NumberRules::Exact { unique | EXACT_NUMBERS } else { unique })
+    fn from(IndexDefinition { fields, is_unique, numbers, prefix }: IndexDefinition) -> Self {
+        let options = match (numbers, is_unique) {
+            _ if !prefix.is_empty() => WrittenOptions::WithPrefix { is_unique, prefix },
+            (NumberRules::Rounded, false) => WrittenOptions::Rounded,
+            (NumberRules::Rounded, true) => WrittenOptions::RoundedUnique,
+            (NumberRules::Exact, false) => WrittenOptions::Exact,
+            (NumberRules::Exact, true) => WrittenOptions::ExactUnique,
+        };
+        Self(fields, options)
     }
 }
 
 impl From<WrittenDefinition> for IndexDefinition {
-    fn from(WrittenDefinition(fields, flags): WrittenDefinition) -> Self {
-        let numbers =
-            if flags & EXACT_NUMBERS == 0 { NumberRules::Rounded } else { NumberRules::Exact };
-        Self { fields, is_unique: flags & UNIQUE != 0, numbers }
+    fn from(WrittenDefinition(fields, options): WrittenDefinition) -> Self {
+        let (numbers, is_unique, prefix) = match options {
+            WrittenOptions::Rounded => (NumberRules::Rounded, false, String::new()),
+            WrittenOptions::RoundedUnique => (NumberRules::Rounded, true, String::new()),
+            WrittenOptions::Exact => (NumberRules::Exact, false, String::new()),
+            WrittenOptions::ExactUnique => (NumberRules::Exact, true, String::new()),
+            WrittenOptions::WithPrefix { is_unique, prefix } => {
+                (NumberRules::Exact, is_unique, prefix)
+            }
+        };
+        Self { fields, is_unique, numbers, prefix }
     }
 }
 
@@ -87,7 +116,19 @@ impl IndexDefinition {
             fields: fields.collect::<Result<_, _>>()?,
             is_unique,
             numbers: NumberRules::Exact,
+            prefix: String::new(),
         })
+    }
+
+    /// Limits the index to the keys with a prefix.
+    ///
+    /// # Errors
+    /// A message, if the prefix is too long.
+    pub fn with_prefix(self, prefix: String) -> Result<Self, String> {
+        if prefix.len() > MAX_PREFIX_BYTES {
+            return Err(format!("its prefix has at most {MAX_PREFIX_BYTES} bytes; shorten it"));
+        }
+        Ok(Self { prefix, ..self })
     }
 
     /// The definition with the terms that all nodes of this feature level compute.
@@ -100,7 +141,9 @@ impl IndexDefinition {
 
     /// Whether users would declare both alike. The feature level of the declarations may differ.
     pub fn is_declared_like(&self, other: &Self) -> bool {
-        (&self.fields, self.is_unique) == (&other.fields, other.is_unique)
+        self.fields == other.fields
+            && self.is_unique == other.is_unique
+            && self.prefix == other.prefix
     }
 
     /// The JSON Pointers, as they were declared.
@@ -112,6 +155,16 @@ impl IndexDefinition {
     /// Whether no two keys may share a term.
     pub const fn is_unique(&self) -> bool {
         self.is_unique
+    }
+
+    /// The beginning of all indexed keys. Empty if the index covers the whole bucket.
+    pub fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
+    /// Whether a key can have rows in the index.
+    pub fn covers(&self, key: &Key) -> bool {
+        key.as_bytes().starts_with(self.prefix.as_bytes())
     }
 }
 

@@ -26,6 +26,7 @@ mod tests;
 use serde::{Deserialize, Serialize};
 
 pub use definition::{DeclaredIndex, IndexDefinition, IndexId, MOST_INDEXES};
+pub(crate) use number::are_equal_numbers;
 pub use page::RowPage;
 pub use query::{IndexQuery, QueryParts, positions_after, positions_up_to};
 pub use rows::{

@@ -43,6 +43,16 @@ pub(super) fn write(json: &str, rules: NumberRules, out: &mut Vec<u8>) {
     out.extend((remainder.cast_unsigned() ^ 1 << 15).to_be_bytes());
 }
 
+/// Whether two valid JSON numbers have the same term.
+pub(crate) fn are_equal_numbers(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(|json| {
+        let mut bytes = Vec::new();
+        write(json, NumberRules::Exact, &mut bytes);
+        bytes
+    });
+    one == other
+}
+
 /// Appends the power of ten and the digits of a number that is at least 1.
 fn write_digits(json: &str, out: &mut Vec<u8>) {
     let (mantissa, exponent) = json.split_once(['e', 'E']).unwrap_or((json, "0"));

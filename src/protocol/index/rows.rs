@@ -47,6 +47,7 @@ impl IndexedValue {
 pub struct RecordTerms {
     /// Each term with its index, and the expiry of its value.
     terms: Vec<(IndexId, Term, u64)>,
+    key: Key,
     end: PositionEnd,
     /// The size of the rows, at most.
     pub row_bytes: usize,
@@ -56,13 +57,14 @@ pub struct RecordTerms {
 impl RecordTerms {
     /// Begins without terms.
     pub fn new(key: &Key) -> Self {
-        Self { terms: Vec::new(), end: PositionEnd::of(key), row_bytes: 0, is_skipped: false }
+        let end = PositionEnd::of(key);
+        Self { terms: Vec::new(), key: key.clone(), end, row_bytes: 0, is_skipped: false }
     }
 
     /// Adds the terms of a value.
     pub fn add(&mut self, indexed: &IndexedValue, indexes: &[DeclaredIndex]) {
         let definitions = Vec::from_iter(indexes.iter().map(|it| &it.definition));
-        let found = ValueTerms::of(&indexed.value, &definitions);
+        let found = ValueTerms::of_key(&self.key, &indexed.value, &definitions);
         self.is_skipped |= found.is_skipped;
         for (index, terms) in indexes.iter().zip(found.by_index) {
             for term in terms {
@@ -118,6 +120,7 @@ pub fn positions_of<'a, V: Iterator<Item = &'a Value>>(
     key: &Key,
     index: &'a IndexDefinition,
 ) -> impl Iterator<Item = Bytes> + use<'a, V> {
+    let values = index.covers(key).then_some(values).into_iter().flatten();
     let terms = values.flat_map(move |value| ValueTerms::of(value, &[index]).by_index).flatten();
     let end = PositionEnd::of(key);
     terms.map(move |term| term.position_with(&end))

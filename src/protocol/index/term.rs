@@ -193,7 +193,25 @@ pub struct ValueTerms {
 }
 
 impl ValueTerms {
-    /// Parses a value once for all indexes.
+    /// The terms of a key's value. The value is not parsed if no index covers the key.
+    pub fn of_key(key: &Key, value: &Value, indexes: &[&IndexDefinition]) -> Self {
+        if indexes.iter().all(|index| index.covers(key)) {
+            return Self::of(value, indexes);
+        }
+        let (places, covering): (Vec<usize>, Vec<&IndexDefinition>) =
+            indexes.iter().enumerate().filter(|(_, index)| index.covers(key)).unzip();
+        let mut all = Self { by_index: vec![Vec::new(); indexes.len()], is_skipped: false };
+        if !covering.is_empty() {
+            let found = Self::of(value, &covering);
+            all.is_skipped = found.is_skipped;
+            for (place, terms) in places.into_iter().zip(found.by_index) {
+                all.by_index[place] = terms;
+            }
+        }
+        all
+    }
+
+    /// Parses a value once for all indexes, whatever their prefixes.
     pub fn of(value: &Value, indexes: &[&IndexDefinition]) -> Self {
         let paths = indexes.iter().flat_map(|index| &index.fields).map(Vec::as_slice);
         let Some(found) = text_of(value).and_then(|json| pick(json, &Vec::from_iter(paths))) else {

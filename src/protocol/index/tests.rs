@@ -186,6 +186,28 @@ fn integers_that_differ_only_after_256_digits_are_different_terms() {
 }
 
 #[test]
+fn a_definition_without_a_prefix_has_the_bytes_of_release_0_5_0() {
+    for (is_unique, flags) in [(false, 2_u8), (true, 3)] {
+        let whole = IndexDefinition::new(&["/a"], is_unique).expect("valid");
+        assert_eq!(postcard::to_stdvec(&whole), postcard::to_stdvec(&(vec![vec!["a"]], flags)));
+        assert!(whole.clone().with_prefix("x".repeat(257)).is_err());
+        let limited = whole.with_prefix("user/".into()).expect("valid");
+        let written = postcard::to_stdvec(&limited).expect("encodes");
+        assert_eq!(postcard::from_bytes(&written), Ok(limited));
+    }
+}
+
+#[test]
+fn a_value_has_terms_only_in_the_indexes_that_cover_its_key() {
+    let limited = |prefix: &str| index(&["/a"]).with_prefix(prefix.into()).expect("valid");
+    let (users, orders) = (limited("user/"), limited("order/"));
+    let found = ValueTerms::of_key(&key("order/1"), &value(r#"{"a": 1}"#), &[&users, &orders]);
+    assert_eq!(Vec::from_iter(found.by_index.iter().map(Vec::len)), [0, 1]);
+    let picture = ValueTerms::of_key(&key("picture/1"), &value("no JSON"), &[&users, &orders]);
+    assert!(!picture.is_skipped, "no index has missed it");
+}
+
+#[test]
 fn a_definition_below_feature_level_4_has_the_bytes_of_release_0_4_0() {
     for is_unique in [false, true] {
         let new = IndexDefinition::new(&["/a"], is_unique).expect("valid");

@@ -58,7 +58,8 @@ impl Client {
             order: Order::Ascending,
         };
         let terms = self.terms(step, number);
-        let list = List { selection, limit: PAGE, with_values: true, cursor, terms };
+        let list =
+            List { selection, limit: PAGE, with_values: true, is_count: false, cursor, terms };
         let answer = self.send(step, number, move |node| {
             Box::pin(async move { ClientAnswer::Listed(Box::new(node.list(list).await)) })
         });

@@ -15,6 +15,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
 
 use super::Stage;
+use super::shop::SHOP;
 use starling_checkers::exact::{Deed, ExactCall, ExactResponse, ExactStep, SeenKey};
 use starling_node::Node;
 use starling_node::operation::{
@@ -31,7 +32,7 @@ pub const KEYS: [&str; 4] = ["k/a", "k/b", "k/c", "k/ttl"];
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of attempts of a request with an `Idempotency-Key`.
-const TRIES: usize = 500;
+pub const TRIES: usize = 500;
 
 /// One operation of a transaction.
 #[derive(Clone, Debug)]
@@ -257,6 +258,7 @@ impl ExactClients {
                 selection,
                 limit: 100_000,
                 with_values: true,
+                is_count: false,
                 cursor: None,
                 terms: terms(None),
             })
@@ -264,7 +266,10 @@ impl ExactClients {
         });
         let response = async {
             let Some(Ok(page)) = listing.await else { return ExactResponse::NotDone };
-            let keys = page.keys.into_iter().map(|listed| {
+            // The shop checks its own keys.
+            let keys =
+                page.keys.into_iter().filter(|it| !it.key.as_bytes().starts_with(SHOP.as_bytes()));
+            let keys = keys.map(|listed| {
                 let seen = SeenKey {
                     revision: listed.revision.unwrap_or_default(),
                     value: value_in(&listed.shown),

@@ -7,11 +7,13 @@
 //! | E3 settling | after each episode the group's members match the ring, and it was founded again only if necessary |
 //! | E4 equal members | in the end all members have the same rows, and no other node has any |
 //! | E5 plots | each plot injects faults at a chosen moment, and checks the documented guarantee (`plots/`) |
+//! | E6 shop | exactly one client ships each order, counts are right, and indexes ignore keys outside their prefixes (`shop.rs`) |
 
 mod clients;
 mod episodes;
 mod plots;
 mod sessions;
+mod shop;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,9 +27,12 @@ use tokio::time::{Instant, sleep};
 use self::clients::ExactClients;
 use self::episodes::Episodes;
 pub use self::plots::PLOT_COUNT;
+use self::shop::Shop;
 use super::evidence::Violation;
 use super::run::{Options, RunOutcome, guarded, in_world};
-use super::scenario::{Following, PLOTS_FROM, SESSIONS_FROM, Scenario, Weather, Workload};
+use super::scenario::{
+    FINDERS_FROM, Following, PLOTS_FROM, SESSIONS_FROM, Scenario, Weather, Workload,
+};
 use super::sick::{self, SICK_FROM};
 use super::world::{World, node_number};
 use starling_checkers::exact::{Contradiction, ExactCall, one_history};
@@ -50,13 +55,13 @@ const EPISODES: usize = 4;
 /// How long a cluster has to settle after an episode.
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
-/// Runs one seed. Seeds from [`PLOTS_FROM`] up to [`SESSIONS_FROM`] play one scripted plot each. Higher seeds add
-/// clients with sessions to a random run, and those from [`SICK_FROM`] on have a sick node instead.
+/// Runs one seed. Seeds from [`PLOTS_FROM`] on play one scripted plot each. Those from [`FINDERS_FROM`] on add a shop to
+/// a random run, and those from [`SESSIONS_FROM`] on add clients with sessions. From [`SICK_FROM`] on, a node is sick instead.
 pub fn run(seed: u64, options: &Options) -> RunOutcome {
     if seed >= SICK_FROM {
         return sick::run(seed, options);
     }
-    if (PLOTS_FROM..SESSIONS_FROM).contains(&seed) {
+    if (PLOTS_FROM..FINDERS_FROM).contains(&seed) {
         return plots::run(seed, options);
     }
     let mut random = StdRng::seed_from_u64(seed);
@@ -123,7 +128,11 @@ async fn play(
     let count = if stage.world.scenario.seed >= SESSIONS_FROM { 2 } else { 0 };
     let reader =
         |_| tokio::spawn(sessions::read(stage.clone(), Arc::clone(clients), random.random()));
-    let readers: Vec<_> = (0..count).map(reader).collect();
+    let mut checkers: Vec<_> = (0..count).map(reader).collect();
+    if (FINDERS_FROM..SESSIONS_FROM).contains(&stage.world.scenario.seed) {
+        let shop = Shop::open(stage, &mut random).await?;
+        checkers.push(tokio::spawn(shop.run(Arc::clone(clients), random.random())));
+    }
     let mut episodes =
         Episodes { stage, clients, random, next_spare: stage.world.scenario.nodes, generation: 0 };
     for number in 1..=EPISODES {
@@ -137,8 +146,8 @@ async fn play(
     for client in running {
         client.await.expect("a client does not panic");
     }
-    for reader in readers {
-        reader.await.expect("a client does not panic")?;
+    for checker in checkers {
+        checker.await.expect("a client does not panic")?;
     }
     // Wait until delayed requests have arrived, and the leader has removed all values with a `ttl`.
     stage.world.common.network.hurry();

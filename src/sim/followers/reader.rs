@@ -149,6 +149,7 @@ impl BucketCopy {
                 selection,
                 limit: 1_000,
                 with_values: false,
+                is_count: false,
                 cursor: None,
                 terms: quorum_terms(),
             };

@@ -4,6 +4,8 @@
 //! - No result shows a value that was replaced before the query began.
 //! - A value that was acknowledged before the query, and still exists afterwards, is found once for each term.
 //! - A query with a single page finds every key that matched throughout.
+//! - An index with a prefix has no other keys.
+//! - A count lies between the results that a query must have, and those that it may have.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -31,6 +33,12 @@ pub struct IndexedWrite {
 pub struct Query {
     pub range: Range<u8>,
     pub is_reversed: bool,
+    /// The only key that the index covers, if it has a prefix.
+    pub only_key: Option<usize>,
+    /// The keys of the bucket were counted instead, each once.
+    pub is_list: bool,
+    /// The sum of the pages, if they were only counted.
+    pub count: Option<usize>,
     pub begun: Instant,
     pub pages: usize,
     /// Each returned key with its values.
@@ -41,9 +49,47 @@ pub struct Query {
 
 /// Checks a query against `writes`, which is indexed by key.
 pub fn check(query: &Query, writes: &[Vec<IndexedWrite>]) -> Option<Violation> {
-    let wrong = check_order(query, writes)
-        .or_else(|| writes.iter().enumerate().find_map(|it| check_key(query, it)))?;
+    let mut covered = writes.iter().enumerate().filter(|(key, _)| query.covers(*key));
+    let wrong = match query.count {
+        Some(count) => check_count(query, count, covered),
+        None => check_order(query, writes).or_else(|| covered.find_map(|it| check_key(query, it))),
+    }?;
     Some(Violation::new(NAME, format!("{wrong}: {query:?}")))
+}
+
+impl Query {
+    fn covers(&self, key: usize) -> bool {
+        self.only_key.is_none_or(|only| only == key)
+    }
+
+    fn comes_after(&self, write: &IndexedWrite) -> bool {
+        write.acknowledged.is_some_and(|at| at < self.begun)
+    }
+
+    /// How often a key with these values is counted.
+    fn matches_in<'a>(&self, values: impl Iterator<Item = &'a IndexedWrite>) -> usize {
+        let terms = values.flat_map(|it| &it.terms).filter(|term| self.range.contains(term));
+        let count = BTreeSet::from_iter(terms).len();
+        if self.is_list { count.min(1) } else { count }
+    }
+}
+
+fn check_count<'a>(
+    query: &Query,
+    count: usize,
+    covered: impl Iterator<Item = (usize, &'a Vec<IndexedWrite>)>,
+) -> Option<String> {
+    let (mut least, mut most) = (0, 0);
+    for (key, writes) in covered {
+        let lasting = query.after[key].iter().map(|number| &writes[*number]);
+        least += query.matches_in(lasting.filter(|write| query.comes_after(write)));
+        let latest = writes.iter().rposition(|write| query.comes_after(write));
+        let is_replaced =
+            |number: usize| query.comes_after(&writes[number]) && Some(number) < latest;
+        let possible = (0..writes.len()).filter(|number| !is_replaced(*number));
+        most += query.matches_in(possible.map(|number| &writes[number]));
+    }
+    (!(least..=most).contains(&count)).then(|| format!("the count is not from {least} to {most}"))
 }
 
 /// Checks the sort order. A result does not say which of its value's terms matched, so the check assumes the lowest
@@ -58,7 +104,7 @@ fn check_order(query: &Query, writes: &[Vec<IndexedWrite>]) -> Option<String> {
         let terms = shown.iter().flat_map(|number| &writes[*key][*number].terms);
         let positions = terms.filter(|term| query.range.contains(term)).map(|term| (*term, *key));
         last = positions.filter(|position| Some(*position) > last).min();
-        if last.is_none() {
+        if last.is_none() || !query.covers(*key) {
             return Some(format!("k{key} does not match, is out of order, or comes too often"));
         }
     }
@@ -66,7 +112,7 @@ fn check_order(query: &Query, writes: &[Vec<IndexedWrite>]) -> Option<String> {
 }
 
 fn check_key(query: &Query, (key, writes): (usize, &Vec<IndexedWrite>)) -> Option<String> {
-    let is_before = |number: usize| writes[number].acknowledged.is_some_and(|at| at < query.begun);
+    let is_before = |number: usize| query.comes_after(&writes[number]);
     let results =
         || query.results.iter().filter(|(found, _)| *found == key).map(|(_, shown)| shown);
     let latest = (0..writes.len()).rfind(|number| is_before(*number));

@@ -10,7 +10,7 @@ use starling_storage::Durability;
 /// The first seed whose clients edit documents.
 pub const EDITORS_FROM: u64 = 2 * PLOTS_FROM;
 
-/// The first seed whose clients query an index.
+/// The first seed whose clients query an index. Also applies to runs of an exact bucket.
 pub const FINDERS_FROM: u64 = 3 * PLOTS_FROM;
 
 /// The first seed whose clients use sessions. Also applies to runs of an exact bucket.

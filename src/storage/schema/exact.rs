@@ -123,6 +123,12 @@ impl CopyKeys {
         [0, 1, 2, 3].map(|kind| KeyRange::prefix(self.key(&[b"d", &[kind]])))
     }
 
+    /// The rows that schedule the removal of values which expire at this time or earlier.
+    pub fn expiries_up_to(self, ms: u64) -> KeyRange {
+        let at = |ms: u64| self.key(&[b"d", &[0], &ms.to_be_bytes()]);
+        KeyRange::new(at(0), at(ms.saturating_add(1)))
+    }
+
     /// The values of a range of keys.
     pub fn values(self, keys: &KeyRange) -> KeyRange {
         let end = keys.end.as_ref().map_or_else(|| self.key(&[b"w"]), |end| self.key(&[b"v", end]));

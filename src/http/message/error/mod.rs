@@ -41,6 +41,8 @@ struct Cause {
     replicas: Option<Vec<ReplicaReport>>,
     /// The unique index that has refused a write.
     index: Option<IndexName>,
+    /// The field whose condition has refused an edit.
+    field: Option<String>,
     /// The failure of each operation of an atomic batch.
     results: Option<Vec<Failure>>,
     headers: HeaderMap,
@@ -65,6 +67,7 @@ impl Failure {
             acks: None,
             replicas: None,
             index: None,
+            field: None,
             results: None,
             headers: HeaderMap::new(),
         };
@@ -151,6 +154,7 @@ impl Failure {
     /// Adds why each operation of an atomic batch was not done.
     pub fn with_results(mut self, results: Vec<Self>) -> Self {
         self.0.index = results.iter().find_map(|result| result.0.index.clone());
+        self.0.field = results.iter().find_map(|result| result.0.field.clone());
         self.0.results = Some(results);
         self
     }
@@ -180,6 +184,11 @@ impl Failure {
     /// The sentence that says what to do.
     pub fn detail(&self) -> &str {
         &self.0.detail
+    }
+
+    /// The field whose condition has refused an edit.
+    pub fn field(&self) -> Option<&str> {
+        self.0.field.as_deref()
     }
 
     /// Converts the failure to a response with a problem document.
@@ -218,6 +227,7 @@ impl Failure {
             session: header(&headers::SESSION).map(Cow::from),
             staleness: header(&headers::STALENESS).and_then(|ms| ms.parse().ok()),
             index: cause.index.as_ref().map(|index| index.as_str().into()),
+            field: cause.field.as_ref().map(Cow::from),
             etag: header(&ETAG).map(Cow::from),
             deleted: (cause.code == Code::NotFound).then(|| header(&headers::DELETED).is_some()),
         }
@@ -240,6 +250,7 @@ impl Failure {
             acknowledged: cause.acks.map(|acks| acks.got),
             replicas: replicas.map(|all| all.map(ReplicaView::from).collect()),
             index: cause.index.as_ref().map(|index| index.as_str().into()),
+            field: cause.field.as_ref().map(Cow::from),
             failed: cause.results.as_ref().map(Vec::len),
             results: cause.results.as_ref().map(|all| all.iter().map(Self::as_result).collect()),
         }
@@ -274,6 +285,11 @@ impl From<OperationError> for Failure {
             }
             OperationError::Exact(ExactFailure::NotUnique(index)) => {
                 Self(Box::new(Cause { index: Some(index), ..*failure.0 }))
+            }
+            OperationError::Exact(ExactFailure::Field(report, refusal)) => {
+                let mut refused = Self::from(*refusal).with_detail(failure.0.detail);
+                refused.0.field = Some(report.field);
+                refused
             }
             _ => failure,
         }
@@ -370,7 +386,8 @@ fn code_of(error: &OperationError) -> Code {
         OperationError::Level(_) => Code::InvalidParameter,
         OperationError::NotImplemented(_) => Code::NotImplemented,
         OperationError::VersionNotFound { .. } => Code::VersionNotFound,
-        OperationError::PreconditionFailed { .. } => Code::PreconditionFailed,
+        OperationError::PreconditionFailed { .. }
+        | OperationError::Exact(ExactFailure::Field(..)) => Code::PreconditionFailed,
         OperationError::TooManySiblings { .. } => Code::TooManySiblings,
         OperationError::DiskFull { .. } => Code::DiskFull,
         OperationError::NotReady(_) => Code::NotReady,

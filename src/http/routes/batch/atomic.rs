@@ -106,7 +106,8 @@ fn with_place(index: usize) -> impl FnOnce(Failure) -> Failure {
 fn refusal_of(refusals: Vec<Failure>) -> Failure {
     let is_uneditable =
         |it: &&Failure| ![Code::PreconditionFailed, Code::NotApplied].contains(&it.code());
-    let failure = match refusals.iter().enumerate().find(|(_, failure)| is_uneditable(failure)) {
+    let explains = |it: &&Failure| is_uneditable(it) || it.field().is_some();
+    let failure = match refusals.iter().enumerate().find(|(_, failure)| explains(failure)) {
         Some((index, failure)) => {
             let place = at_index(index, &failure.detail());
             Failure::new(failure.code(), format!("nothing of the batch was done: {place}"))

@@ -218,6 +218,9 @@ impl<'a> Requested<'a> {
         let path = path(operation)?;
         let right = if operation.is_read() { Right::Read } else { Right::Write };
         self.app.authorize_operation(self.call, right, &path.bucket)?;
+        if operation.said.method == BatchMethod::Post {
+            kv::authorize_expect(self.app, self.call, &path.bucket, &operation.value)?;
+        }
         self.app.authorize_keys(self.call, path.key.as_bytes())
     }
 

@@ -17,7 +17,7 @@ use crate::message::late::{LateJson, encoded_bytes};
 use crate::message::preconditions::Both;
 use crate::request::app::{App, Call};
 use crate::request::usage;
-use crate::routes::kv;
+use crate::routes::{hints, kv};
 use starling_api::batch::{BatchResults, DoneOperation, FoundSiblings, FoundValue, KeyName};
 use starling_node::memory::{SMALL_BYTES, Share};
 use starling_node::operation::{GetAnswer, OperationError, WriteAnswer};
@@ -109,6 +109,7 @@ impl<'a> Results<'a> {
             revision: wrote.revision,
             replayed: operation.said.idempotency_key.as_ref().map(|_| wrote.is_replay),
             counters,
+            hint: hints::of_edit(&operation.said.bucket, wrote),
         });
     }
 
@@ -142,6 +143,7 @@ impl<'a> Results<'a> {
                 revision: got.exact.map(|read| read.revision),
                 replayed: None,
                 counters: None,
+                hint: None,
             });
         } else {
             put_found(&mut json, operation, etag, &versions, &got);

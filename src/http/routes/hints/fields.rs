@@ -17,6 +17,10 @@ const MAX_ELEMENTS: usize = 8;
 pub(super) struct Sample(pub(super) ListAnswer);
 
 impl Sample {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.keys.is_empty()
+    }
+
     fn values(&self) -> impl Iterator<Item = &Value> {
         self.0.keys.iter().flat_map(|key| key.shown.versions()).filter_map(Version::value)
     }
@@ -34,7 +38,7 @@ impl Sample {
 
     /// Says why the first field of an index gives no terms, and what to do. `None` if no mistake is visible.
     pub(super) fn mistake_in(&self, pointer: &str) -> Option<String> {
-        if self.values().all(|value| json_of(value).is_none()) {
+        if !self.is_empty() && self.values().all(|value| json_of(value).is_none()) {
             return Some(match self.values().any(|value| value.content_encoding.is_some()) {
                 true => "sampled values have a Content-Encoding. Store them as plain JSON".into(),
                 false => "sampled values are not JSON. Store them as JSON".into(),

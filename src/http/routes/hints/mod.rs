@@ -1,4 +1,4 @@
-//! Explains why a query or an index matches nothing, or too much.
+//! Explains why a query, an index or a bound matches nothing, or too much.
 //!
 //! Most explanations need *probes*: further reads under the caller's key prefix. Tenants are not charged for probes.
 //! A probe that fails or is late gives no hint. No hint contains a queried value, because clients log each distinct
@@ -16,9 +16,10 @@ use self::fields::Sample;
 use self::types::Conditions;
 use crate::request::app::{App, Call};
 use starling_api::buckets::BucketView;
-use starling_api::indexes::IndexState;
+use starling_api::indexes::{IndexState, IndexView};
 use starling_node::operation::{
     Freshness, IndexQuery, List, ListAnswer, QueryParts, RequestOptions, Selection, Service,
+    WriteAnswer,
 };
 use starling_types::{Bucket, IndexName, Order};
 
@@ -37,6 +38,11 @@ pub(crate) fn of_rounding(bucket: &Bucket, index: &IndexName) -> String {
         "index {index} of {bucket} rounds integers beyond 64 bits, so neighbouring integers match too. Finish the \
          upgrade to 0.5.0, and declare the index under a new name"
     )
+}
+
+/// Explains an edit with a bound whose field is missing.
+pub(crate) fn of_edit(bucket: &str, wrote: &WriteAnswer) -> Option<String> {
+    wrote.unused_bound.as_ref().map(|report| format!("in bucket {bucket}, {}", report.text))
 }
 
 /// Explains a query whose only page is empty.
@@ -61,17 +67,18 @@ pub(crate) async fn of_query(
     }
     let turn =
         app.probe_budget.take((bucket.as_str(), index.as_str(), prefix, conditions.shape()))?;
-    let fields = app.service.bucket(bucket).ok()?.indexes.remove(index)?.fields;
+    let declaration = app.service.bucket(bucket).ok()?.indexes.remove(index)?;
+    let fields = &declaration.fields;
     let now = Instant::now();
     let deadline = now + PATIENCE.min(list.terms.deadline.saturating_duration_since(now) / 2);
     let terms = RequestOptions { deadline, ..list.terms.clone() };
     let probes = Probes::new(&*app.service, bucket, prefix.clone(), terms);
     let explain = async {
-        if let Some(mismatch) = conditions.find_mismatch(&probes, index, &fields).await {
+        if let Some(mismatch) = conditions.find_mismatch(&probes, index, fields).await {
             return Some(format!("{} {mismatch}", subject()));
         }
         // Require a visible mistake. An index without terms is normal otherwise, as in a job queue that is empty.
-        let mistake = probes.sample().await?.mistake_in(fields.first()?)?;
+        let mistake = probes.sample(&declaration.prefix).await?.mistake_in(fields.first()?)?;
         let hint = format!("no value has a term in {}: {mistake}", subject());
         probes.has_no_terms(index).await.then_some(hint)
     };
@@ -93,28 +100,17 @@ pub(crate) async fn of_declarations(
     let terms = RequestOptions { level: None, sloppy: None, deadline, request_id, freshness };
     let probes = Probes::new(&*app.service, bucket, Bytes::new(), terms);
     let explain = async {
-        let mut empty = Vec::new();
+        let mut hints = Vec::new();
         for (name, index) in &view.indexes {
             if declared.iter().any(|it| it == name.as_str())
                 && view.index_states.get(name) == Some(&IndexState::Ready)
                 && probes.has_no_terms(name).await
+                && let Some(why) = probes.why_empty(index).await
             {
-                empty.push((name, index.fields.first()?));
+                hints.push(format!("no value has a term in index {name} of {bucket}: {why}"));
             }
         }
-        if empty.is_empty() {
-            return None;
-        }
-        let sample = probes.sample().await?;
-        let hints = empty.into_iter().map(|(name, field)| {
-            let why = sample.mistake_in(field).unwrap_or_else(|| {
-                format!(
-                    "{field} is missing or null. Check its spelling, unless values get it later"
-                )
-            });
-            format!("no value has a term in index {name} of {bucket}: {why}")
-        });
-        Some(Vec::from_iter(hints).join("; "))
+        (!hints.is_empty()).then(|| hints.join("; "))
     };
     timeout_at(deadline, Box::pin(explain)).await.ok()?
 }
@@ -135,7 +131,14 @@ impl<'a> Probes<'a> {
     ) -> Self {
         let (bucket, order) = (bucket.clone(), Order::Ascending);
         let selection = Selection { bucket, prefix, start: Bytes::new(), end: None, order };
-        let list = List { selection, limit: SAMPLE_KEYS, with_values: true, cursor: None, terms };
+        let list = List {
+            selection,
+            limit: SAMPLE_KEYS,
+            with_values: true,
+            is_count: false,
+            cursor: None,
+            terms,
+        };
         Self { service, list }
     }
 
@@ -157,15 +160,39 @@ impl<'a> Probes<'a> {
         self.service.find(list, IndexQuery::new(index.clone(), parts).ok()?).await.ok().map(Sample)
     }
 
-    /// Reads some values of the bucket. `None` if it finds none.
-    async fn sample(&self) -> Option<Sample> {
+    /// Names the likely mistake in an index without terms. `None` if the bucket has no values.
+    async fn why_empty(&self, index: &IndexView) -> Option<String> {
+        let (field, prefix) = (index.fields.first()?, &index.prefix);
+        let sample = self.sample(prefix).await?;
+        if !sample.is_empty() {
+            return Some(sample.mistake_in(field).unwrap_or_else(|| {
+                format!(
+                    "{field} is missing or null. Check its spelling, unless values get it later"
+                )
+            }));
+        }
+        let has_other_keys = !prefix.is_empty() && !self.sample("").await?.is_empty();
+        has_other_keys.then(|| {
+            format!(
+                "no key begins with its prefix {prefix:?}. Check its spelling, unless such keys come later"
+            )
+        })
+    }
+
+    /// Reads some values of the keys that also have an index's prefix. `None` if a read fails or finds only deleted keys.
+    async fn sample(&self, prefix: &str) -> Option<Sample> {
         let mut list = self.list.clone();
+        if prefix.as_bytes().starts_with(&list.selection.prefix) {
+            list.selection.prefix = prefix.to_owned().into();
+        } else if !list.selection.prefix.starts_with(prefix.as_bytes()) {
+            return None;
+        }
         for _ in 0..SAMPLE_PAGES {
             let page = self.service.list(list.clone()).await.ok()?;
-            if !page.keys.is_empty() {
+            if !page.keys.is_empty() || page.next.is_none() {
                 return Some(Sample(page));
             }
-            list.cursor = Some(page.next?);
+            list.cursor = page.next;
         }
         None
     }

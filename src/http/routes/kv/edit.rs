@@ -10,14 +10,15 @@ use crate::message::error::{Code, Failure};
 use crate::request::app::{App, Call};
 use crate::request::body::RequestBody;
 use crate::request::usage;
+use crate::routes::hints;
 use starling_api::edits::Edited;
-use starling_node::operation::{Condition, OperationError, Seen, Write};
+use starling_node::operation::{Caller, Condition, OperationError, Seen, Write};
 use starling_protocol::causality::Content;
 use starling_protocol::document::{
-    DocumentEdit, DocumentError, MOST_INCREMENTED_BYTES, MOST_SOURCE_BYTES, WriteKind,
-    memory_for_source,
+    DocumentEdit, DocumentError, MOST_INCREMENTED_BYTES, MOST_SOURCE_BYTES, NamedConditions,
+    WriteKind, memory_for_source,
 };
-use starling_types::Lifespan;
+use starling_types::{Bucket, Lifespan, Right};
 
 /// Edits a value.
 ///
@@ -41,6 +42,8 @@ pub async fn edit(
     let parsing = app.service.memory().to_parse(memory_for_source(&source)).await;
     make_edit(&mut write, source.clone()).map_err(suggest_put)?;
     drop(parsing);
+    let bucket = write.mutation.path.bucket.clone();
+    authorize_expect(app, call, &bucket, &source)?;
     if rewrites {
         make_increment(app, &mut write, &source)?;
     }
@@ -49,7 +52,8 @@ pub async fn edit(
     let has_conditions = !write.mutation.conditions.is_empty() || write.mutation.seen.is_told();
     let wrote = usage::write(app, call, write).await;
     let mut wrote = wrote.map_err(|error| explain_edit(error.into(), &source, has_conditions))?;
-    let json = answer::json(&Edited { counters: std::mem::take(&mut wrote.counters) });
+    let hint = hints::of_edit(bucket.as_str(), &wrote);
+    let json = answer::json(&Edited { counters: std::mem::take(&mut wrote.counters), hint });
     let mut answer = done(wrote);
     *answer.status_mut() = StatusCode::OK;
     answer.headers_mut().insert(CONTENT_TYPE, json.headers()[CONTENT_TYPE].clone());
@@ -84,6 +88,26 @@ pub fn make_edit(write: &mut Write, source: Bytes) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Requires the right `read` for `expect`, with which a caller could guess any field.
+///
+/// # Errors
+/// `forbidden`.
+pub fn authorize_expect(
+    app: &App,
+    call: &Call<'_>,
+    bucket: &Bucket,
+    source: &[u8],
+) -> Result<(), Failure> {
+    let may_read = |caller: &Caller| caller.entry.grant.has(Right::Read);
+    if call.caller.as_ref().is_none_or(may_read) || !NamedConditions::of(source).has_expect {
+        return Ok(());
+    }
+    app.authorize_part(call, Right::Read, bucket, "for expect").map_err(|failure| {
+        let detail = format!("expect reads fields, and {}", failure.detail());
+        failure.with_detail(detail)
+    })
+}
+
 /// Turns an edit into one that an `lww` bucket takes too. In every kind of bucket, the key must have a value.
 fn make_increment(app: &App, write: &mut Write, source: &[u8]) -> Result<(), Failure> {
     let is_increment = source.len() <= MOST_INCREMENTED_BYTES
@@ -107,7 +131,13 @@ fn make_increment(app: &App, write: &mut Write, source: &[u8]) -> Result<(), Fai
 
 /// Adds edit-specific details to a failure. `has_conditions`: the edit has a context or an entity tag.
 pub fn explain_edit(failure: Failure, source: &[u8], has_conditions: bool) -> Failure {
-    let detail = if failure.code() == Code::PreconditionFailed && DocumentEdit::names_bounds(source)
+    let named = NamedConditions::of(source);
+    let detail = if failure.code() == Code::DocumentsOff && (named.has_expect || named.has_bounds) {
+        "this bucket takes no edits, and expect, at_least and at_most need an exact bucket; use an empty bucket after \
+         `starling bucket set BUCKET --exact true`".into()
+    } else if failure.code() == Code::PreconditionFailed
+        && named.has_bounds
+        && failure.field().is_none()
     {
         let other = if has_conditions { ", or another condition does not hold" } else { "" };
         format!("the result would be outside at_least or at_most{other}; nothing was written")

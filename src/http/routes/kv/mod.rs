@@ -16,7 +16,7 @@ use crate::request::app::{App, Call};
 use starling_node::operation::{Freshness, RequestOptions, Service, Session, TokenFailure};
 use starling_types::{Bucket, Key, Level};
 
-pub use edit::{edit, explain_edit, make_edit};
+pub use edit::{authorize_expect, edit, explain_edit, make_edit};
 pub use get::{get, non_empty, not_found, unmodified};
 pub use idempotency::{intent_of_batch, named, sender};
 pub use siblings::{describe, put_into, type_of};

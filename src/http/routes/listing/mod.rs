@@ -1,4 +1,4 @@
-//! `GET /v1/keys/{bucket}` and `GET /v1/index/{bucket}/{name}`: a bucket's keys, as pages or as a stream of lines.
+//! `GET /v1/keys/{bucket}` and `GET /v1/index/{bucket}/{name}`: a bucket's keys, as pages, counts or a stream of lines.
 
 mod lines;
 pub(crate) mod options;
@@ -18,6 +18,7 @@ use crate::message::parameters::{self, Kind};
 use crate::message::target;
 use crate::request::app::{App, Call};
 use crate::request::page_meter::PageMeter;
+use starling_api::keys::CountView;
 use starling_node::operation::{FindError, IndexQuery, List, ListAnswer, QueryParts, Service};
 
 /// The supported media types.
@@ -72,7 +73,8 @@ pub async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let mut own = |name: &str, is_header, text| options.take(name, is_header, text);
     let (query, kind) = (head.uri.query(), Kind::List);
     let level = parameters::RawParameters::collect_beside(query, &head.headers, kind, &mut own)?;
-    let (ListOptions { selection, limit, with_values, cursor }, flags) = options.parse(bucket)?;
+    let (ListOptions { selection, limit, with_values, is_count, cursor }, flags) =
+        options.parse(bucket)?;
     app.authorize_keys(call, &selection.prefix)?;
     let mut terms = kv::terms(app, call, &level, kind, (&selection.bucket, None))?;
     terms.freshness.is_unrepaired = flags.is_unrepaired;
@@ -80,7 +82,10 @@ pub async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     respond(
         app,
         call,
-        Listing { list: List { selection, limit, with_values, cursor, terms }, query: None },
+        Listing {
+            list: List { selection, limit, with_values, is_count, cursor, terms },
+            query: None,
+        },
         None,
     )
     .await
@@ -99,7 +104,7 @@ pub async fn find(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let mut own = |name: &str, is_header, text| options.take(name, is_header, text);
     let (query, kind) = (head.uri.query(), Kind::List);
     let timeout = parameters::RawParameters::collect_beside(query, &head.headers, kind, &mut own)?;
-    let (ListOptions { mut selection, limit, with_values, cursor }, query, parts) =
+    let (ListOptions { mut selection, limit, with_values, is_count, cursor }, query, parts) =
         options.parse(bucket, index)?;
     if let Some(prefix) = app.isolated(call).and_then(|grant| grant.tenancy().prefix.clone()) {
         selection.prefix = prefix.into();
@@ -108,7 +113,10 @@ pub async fn find(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     respond(
         app,
         call,
-        Listing { list: List { selection, limit, with_values, cursor, terms }, query: Some(query) },
+        Listing {
+            list: List { selection, limit, with_values, is_count, cursor, terms },
+            query: Some(query),
+        },
         Some(&parts),
     )
     .await
@@ -124,7 +132,7 @@ async fn respond(
     let List { selection, limit, .. } = &mut listing.list;
     *limit = app.limiter.page_keys(call, &selection.bucket, *limit);
     let first = listing.clone().read(&*app.service).await?;
-    let is_empty = listing.list.cursor.is_none() && first.keys.is_empty() && first.next.is_none();
+    let is_empty = listing.list.cursor.is_none() && first.key_count() == 0 && first.next.is_none();
     let hint = match listing.query.as_ref().zip(parts) {
         Some((query, _)) if first.is_rounded => {
             Some(hints::of_rounding(&listing.list.selection.bucket, &query.index))
@@ -138,8 +146,10 @@ async fn respond(
     let meter = PageMeter::new(app, call, &listing.list.selection.bucket);
     let freshness =
         answer::freshness(&first.freshness).chain(first.is_stale.then(answer::possibly_stale));
-    let mut answer = if accept::preferred(&call.head.headers, &FORMS) == Some(1) && !call.is_head()
-    {
+    let mut answer = if listing.list.is_count {
+        meter.note_page(&first);
+        answer::json(&CountView { count: first.counted as u64, next: first.next.clone(), hint })
+    } else if accept::preferred(&call.head.headers, &FORMS) == Some(1) && !call.is_head() {
         let timeout = listing.list.terms.deadline.saturating_duration_since(call.started);
         lines::stream(app, (listing, timeout), meter, first, hint).await?
     } else {

@@ -8,6 +8,7 @@ use crate::message::error::{Code, Failure};
 use crate::message::parameters::{Given, give, parse_flag};
 use crate::message::query;
 use crate::message::target::percent_decode;
+use starling_api::keys::MOST_COUNTED;
 use starling_node::operation::{IndexQuery, QueryParts, Selection};
 use starling_types::{Bucket, IndexName, Order};
 
@@ -17,7 +18,7 @@ const DEFAULT_LIMIT: usize = 100;
 const MAX_KEYS: usize = 1_000;
 
 /// The names of each option: as a parameter and as a header.
-const NAMES: [[&str; 2]; 7] = [
+const NAMES: [[&str; 2]; 8] = [
     ["prefix", "Starling-Prefix"],
     ["start", "Starling-Start"],
     ["end", "Starling-End"],
@@ -25,6 +26,7 @@ const NAMES: [[&str; 2]; 7] = [
     ["reverse", "Starling-Reverse"],
     ["values", "Starling-Values"],
     ["cursor", "Starling-Cursor"],
+    ["count", "Starling-Count"],
 ];
 
 /// The unparsed options, in the order of [`NAMES`].
@@ -36,6 +38,7 @@ pub struct ListOptions {
     pub selection: Selection,
     pub limit: usize,
     pub with_values: bool,
+    pub is_count: bool,
     pub cursor: Option<String>,
 }
 
@@ -58,10 +61,18 @@ impl<'a> Options<'a> {
     /// # Errors
     /// `invalid-parameter`.
     pub fn parse(&self, bucket: Bucket) -> Result<ListOptions, Failure> {
-        let [prefix, start, end, limit, reverse, values, cursor] = &self.0;
+        let [prefix, start, end, limit, reverse, values, cursor, count] = &self.0;
         let bytes = |given: &Option<Given<'_>>| given.as_ref().map(decode).transpose();
         let is_set = |given: &Option<Given<'_>>| given.as_ref().map(parse_flag).transpose();
         let is_reversed = is_set(reverse)?.unwrap_or_default();
+        let with_values = is_set(values)?.unwrap_or_default();
+        let is_count = is_set(count)?.unwrap_or_default();
+        if is_count && with_values {
+            let detail = "count does not go with values, because a count returns no keys; leave one of them out";
+            return Err(Failure::new(Code::InvalidParameter, detail));
+        }
+        let (usual, most) =
+            if is_count { (MOST_COUNTED, MOST_COUNTED) } else { (DEFAULT_LIMIT, MAX_KEYS) };
         let cursor = bytes(cursor)?.filter(|cursor| !cursor.is_empty());
         let cursor = cursor.map(|cursor| String::from_utf8_lossy(&cursor).into_owned());
         Ok(ListOptions {
@@ -73,8 +84,9 @@ impl<'a> Options<'a> {
                 end: bytes(end)?.filter(|end| !end.is_empty()),
                 order: if is_reversed { Order::Descending } else { Order::Ascending },
             },
-            limit: limit.as_ref().map_or(Ok(DEFAULT_LIMIT), parse_limit)?,
-            with_values: is_set(values)?.unwrap_or_default(),
+            limit: limit.as_ref().map_or(Ok(usual), |given| parse_limit(given, most))?,
+            with_values,
+            is_count,
             cursor,
         })
     }
@@ -156,7 +168,7 @@ impl<'a> QueryOptions<'a> {
             _ => match self.others.take(name, is_header, text)? {
                 false if !is_header && name != "timeout" => Err(query::unknown(
                     name,
-                    "queries take equal, start, end, prefix, limit, reverse, values, cursor, timeout",
+                    "queries take equal, start, end, prefix, limit, reverse, values, count, cursor, timeout",
                 )),
                 is_taken => Ok(is_taken),
             },
@@ -194,11 +206,11 @@ fn decode(Given { name, text }: &Given<'_>) -> Result<Bytes, Failure> {
     Ok(Bytes::from(decoded?.into_owned()))
 }
 
-fn parse_limit(Given { name, text }: &Given<'_>) -> Result<usize, Failure> {
+fn parse_limit(Given { name, text }: &Given<'_>, most: usize) -> Result<usize, Failure> {
     let is_number = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     let limit = is_number.then(|| text.parse().ok()).flatten();
-    limit.filter(|limit| (1..=MAX_KEYS).contains(limit)).ok_or_else(|| {
-        let detail = format!("{name} is a whole number from 1 to {MAX_KEYS}");
+    limit.filter(|limit| (1..=most).contains(limit)).ok_or_else(|| {
+        let detail = format!("{name} is a whole number from 1 to {most}");
         Failure::new(Code::InvalidParameter, detail)
     })
 }
@@ -218,7 +230,7 @@ mod tests {
     #[test]
     fn keys_are_form_decoded_to_any_bytes() {
         let asked = parse(&[("prefix", false, "a+b%2B%00%ff/"), ("end", false, "")]);
-        let ListOptions { selection, limit, with_values, cursor } = asked.expect("valid");
+        let ListOptions { selection, limit, with_values, cursor, .. } = asked.expect("valid");
         assert_eq!(&selection.prefix[..], b"a b+\0\xff/");
         assert_eq!((selection.end, selection.order), (None, Order::Ascending));
         assert_eq!((limit, with_values, cursor), (100, false, None));

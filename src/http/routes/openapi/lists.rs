@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::parts::{headers, parameters, schema, with_errors};
 use super::{Paths, operation, reading};
+use starling_api::keys::MOST_COUNTED;
 
 /// `/v1/keys/{bucket}` and `/v1/index/{bucket}/{name}`.
 pub fn lists() -> Paths {
@@ -81,10 +82,10 @@ fn find() -> Value {
 
 fn pages_of(keys: &str) -> Value {
     json!({"200": {
-        "description": format!("{keys}, a page at a time. As application/x-ndjson: all of them, one Key per line. The last line is {{\"next\": null}}, or {{\"next\": \"<cursor>\", \"error\": <Problem>}}. After a query without results, it may have a hint"),
+        "description": format!("{keys}, a page at a time. With count, only the number of keys on the page. Otherwise, as application/x-ndjson: all of them, one Key per line. The last line is {{\"next\": null}}, or {{\"next\": \"<cursor>\", \"error\": <Problem>}}. After a query without results, it may have a hint"),
         "headers": headers(&["Starling-Request-Id", "Starling-Session", "Starling-Staleness"]),
         "content": {
-            "application/json": {"schema": schema("Keys")},
+            "application/json": {"schema": {"oneOf": [schema("Keys"), schema("Count")]}},
             "application/x-ndjson": {"schema": schema("Key")}
         }
     }})
@@ -94,11 +95,12 @@ fn pages_of(keys: &str) -> Value {
 fn with_paging(shared: &[&str], texts: &[(&str, &str)], reverse: &str) -> Value {
     let text = json!({"type": "string"});
     let flag = json!({"enum": ["true", "false"], "default": "false"});
-    let limit = json!({"type": "integer", "minimum": 1, "maximum": 1_000, "default": 100});
+    let limit = json!({"type": "integer", "minimum": 1, "maximum": MOST_COUNTED, "default": 100});
     let own = texts.iter().map(|(name, description)| (*name, *description, &text)).chain([
-        ("limit", "The maximum number of keys per page", &limit),
+        ("limit", "The maximum number of keys per page: at most 1,000. With count, the maximum and the default are 10,000", &limit),
         ("reverse", reverse, &flag),
         ("values", "Whether to include the values", &flag),
+("count", "Return the number of keys on the page, and no keys. Not with values", &flag),
         ("cursor", "`next` of the previous page; valid for 24 hours. Empty: the first page", &text),
     ]);
     let mut all = parameters(shared);

@@ -17,7 +17,7 @@ use starling_api::index::Index;
 use starling_api::invitations::{
     Certified, InvitationView, NewInvitation, Redemption, RevokedView,
 };
-use starling_api::keys::KeysView;
+use starling_api::keys::{CountView, KeysView};
 use starling_api::log::{LogChange, LogView};
 use starling_api::problem::{ErrorPage, Problem};
 use starling_api::repair::{RepairBegun, RepairView};
@@ -49,7 +49,7 @@ pub fn schemas() -> Value {
         Accepted, BatchResults<'_>, BucketView, BucketsView, Certified, ChangesView, ClusterView, ErrorPage, ExplainView, Index,
         InvitationView, KeysView, MadeToken, PlanView, Problem<'_>, RepairBegun, RepairView, RevokedView, RingView,
         Acknowledged, LogView, Siblings, Status, TasksView, TokensView, TopView, Upgraded,
-        CheckpointView, HoldView, Edited, ReplicationResponse, SitesView,
+        CheckpointView, HoldView, CountView, Edited, ReplicationResponse, SitesView,
     );
     let mut all = requests.take_definitions(true);
     join_variants(&mut all["ReplicationRequest"], "ask");

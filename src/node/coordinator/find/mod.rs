@@ -45,7 +45,8 @@ struct Finding<'a> {
 /// The candidates that were read.
 struct Matches {
     read: BTreeSet<Key>,
-    found: FirstMatches<Arc<ListedKey>>,
+    /// A count keeps only the positions.
+    found: FirstMatches<Option<Arc<ListedKey>>>,
     /// The memory of the records that are held.
     held_bytes: usize,
     /// The memory of the largest record that was read.
@@ -168,9 +169,11 @@ impl Finding<'_> {
             };
             let (listed, mut is_held) = (Arc::<ListedKey>::from(listed), false);
             for position in positions_shown(&listed.shown, &listed.key, &self.index.definition) {
-                is_held |= matches.found.add(position, || Arc::clone(&listed));
+                is_held |= matches
+                    .found
+                    .add(position, || (!self.list.is_count).then(|| Arc::clone(&listed)));
             }
-            if is_held {
+            if is_held && !self.list.is_count {
                 // Even without its body, a version keeps the whole record in memory.
                 matches.held_bytes += read.record.memory_bytes();
                 matches.shares.extend(read.share);
@@ -184,6 +187,7 @@ impl Finding<'_> {
         let (found, mut last) = matches.found.into_sorted();
         let (mut keys, mut bytes) = (Vec::new(), 0);
         for (place, (_, listed)) in found.iter().enumerate() {
+            let Some(listed) = listed else { break };
             if bytes >= VALUE_BYTES {
                 last = Some(found[place - 1].0.clone());
                 break;
@@ -196,6 +200,7 @@ impl Finding<'_> {
             bytes += listed.key.memory_bytes() + listed.shown.memory_bytes();
             keys.push(listed);
         }
-        FoundPage { keys, last, shares: matches.shares }
+        let counted = if self.list.is_count { found.len() } else { 0 };
+        FoundPage { keys, counted, last, shares: matches.shares }
     }
 }

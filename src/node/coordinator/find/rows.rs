@@ -18,6 +18,12 @@ use starling_protocol::operation::{OperationError, ReplicaOutcome};
 use starling_protocol::quorum::{Quorum, ReplicaIndex};
 use starling_types::{Level, NodeId};
 
+/// The most rows that all nodes send together for the large page of a count.
+const MAX_ROWS: usize = 30_000;
+
+/// Each node may send at least this many rows, which fill a page of keys.
+const LEAST_ROWS_OF_A_NODE: usize = 1_000;
+
 /// The response of one node.
 enum NodeRows {
     /// The node has sent rows. They may be incomplete for these vnodes.
@@ -139,7 +145,8 @@ impl Finding<'_> {
 
     async fn ask_for_rows(&self, peer: &Arc<Peer>) -> (NodeId, Result<IndexAnswer, PeerFailure>) {
         let (bucket, terms) = (self.list.selection.bucket.clone(), &self.list.terms);
-        let limit = u32::try_from(self.list.limit).unwrap_or(u32::MAX);
+        let most = (MAX_ROWS / self.layout.peers.len()).max(LEAST_ROWS_OF_A_NODE);
+        let limit = self.list.limit.min(most) as u32;
         let request = Request::Index(Box::new(IndexAsk::Rows(bucket, self.range.clone(), limit)));
         let request_id = Some(terms.request_id.clone());
         let call = self.coordinator.peers.call(

@@ -84,6 +84,8 @@ struct Paging<'a> {
     /// When to return the page even if it is not full.
     until: Instant,
     keys: Vec<ListedKey>,
+    /// The number of keys with values. A count keeps none of them in `keys`.
+    found: usize,
     looked_at: usize,
     /// The length of the current run of keys without a value.
     deleted_in_a_row: usize,
@@ -188,6 +190,7 @@ impl Coordinator {
             next_partitions: FIRST_PARTITIONS,
             until: now + list.terms.deadline.saturating_duration_since(now) / 2,
             keys: Vec::new(),
+            found: 0,
             looked_at: 0,
             deleted_in_a_row: 0,
             steps: self.runtime.instruments.list_steps(),
@@ -211,8 +214,15 @@ impl Coordinator {
             )
         };
         let next = paging.at.clone().map(seal);
-        let Paging { keys, is_sorted, shares, .. } = paging;
-        Ok(ListAnswer { keys, is_sorted, next, shares, ..ListAnswer::default() })
+        let Paging { keys, found, is_sorted, shares, .. } = paging;
+        Ok(ListAnswer {
+            counted: found - keys.len(),
+            keys,
+            is_sorted,
+            next,
+            shares,
+            ..ListAnswer::default()
+        })
     }
 
     /// Whether any node runs a release that does not support lists.
@@ -308,7 +318,7 @@ impl Paging<'_> {
     /// Whether the page ends here.
     fn is_full(&self) -> bool {
         let took_long = || self.looked_at >= MAX_LOOKED_AT || Instant::now() >= self.until;
-        self.keys.len() >= self.list.limit
+        self.found >= self.list.limit
             || self.value_bytes >= VALUE_BYTES
             || (self.has_moved && took_long())
     }
@@ -364,7 +374,7 @@ impl Paging<'_> {
             Some(bound) => self.range.left_from(bound, selection.order),
             None => self.range.clone(),
         };
-        let wanted = self.list.limit.saturating_sub(self.keys.len());
+        let wanted = self.list.limit.saturating_sub(self.found);
         let needs_bodies =
             self.list.with_values || layout.state.features.has_documents(&selection.bucket);
         PageJob {
@@ -376,6 +386,20 @@ impl Paging<'_> {
             max_records: u32::try_from(wanted.max(self.steps.least_records)).unwrap_or(u32::MAX),
             max_bytes: READ_BYTES,
             terms: self.list.terms.of_calls(layout.stamp),
+        }
+    }
+
+    fn add(&mut self, read: ReadKey) {
+        let Some(listed) = read.listed else {
+            self.deleted_in_a_row += 1;
+            return;
+        };
+        self.deleted_in_a_row = 0;
+        self.found += 1;
+        if !self.list.is_count {
+            self.shares.extend(read.share);
+            self.value_bytes += read.key.memory_bytes() + read.bytes;
+            self.keys.push(listed);
         }
     }
 
@@ -394,17 +418,11 @@ impl Paging<'_> {
         };
         let mut reads = stream::iter(keys.into_iter().map(read)).buffered(self.differing_at_once);
         while let Some(read) = reads.next().await {
-            let mut read = read?;
+            let read = read?;
             let bound = Some(list.selection.order.behind(read.key.as_bytes()));
             self.at = Some(Position { partition, bound });
             (self.has_moved, self.looked_at, left) = (true, self.looked_at + 1, left - 1);
-            self.shares.extend(read.share.take());
-            self.deleted_in_a_row += 1;
-            if let Some(listed) = read.listed {
-                self.deleted_in_a_row = 0;
-                self.value_bytes += read.key.memory_bytes() + read.bytes;
-                self.keys.push(listed);
-            }
+            self.add(read);
             if left > 0 && self.is_full() {
                 return Ok(false);
             }

@@ -193,6 +193,7 @@ impl WriteBundle {
                 revision: None,
                 counters: Counters::new(),
                 session,
+                unused_bound: None,
             }),
             Err(Refusal::StoreFailed) => {
                 let (maybe_applied, context) = (true, Some(context));

@@ -459,6 +459,7 @@ impl<'a> Sends<'a> {
                 None => counters_of(&pending.write, &version.record, version.dot),
             },
             session,
+            unused_bound: None,
         })
     }
 

@@ -97,6 +97,7 @@ impl WriteBundle {
             revision: None,
             counters: counters_of(&pending.write, &found.finished.merged.record, receipt.dot),
             session,
+            unused_bound: None,
         }
     }
 

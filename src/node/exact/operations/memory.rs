@@ -54,15 +54,22 @@ impl BucketCall<'_> {
         &self,
         operations: &[KeyOperation],
     ) -> Result<Option<Share>, OperationError> {
-        let indexes = self.layout.state.features.indexes(self.bucket).len();
+        let indexes = self.layout.state.features.indexes(self.bucket);
         let of_one_index = |KeyOperation { key, action, .. }: &KeyOperation| match action {
             KeyAction::Get => 0,
             KeyAction::Put(value, _) => guess_row_bytes(key, &value.body),
             KeyAction::Edit { source, .. } => guess_row_bytes(key, source),
             KeyAction::Touch(_) | KeyAction::Delete => guess_row_bytes(key, &[]),
         };
-        let writes = operations.iter().filter(|_| indexes > 0);
-        let bytes = (indexes * writes.map(of_one_index).sum::<usize>()).min(MAX_CHANGED_BYTES);
+        let of_all_indexes = |operation: &KeyOperation| match indexes
+            .iter()
+            .filter(|it| it.definition.covers(&operation.key))
+            .count()
+        {
+            0 => 0,
+            covering => covering * of_one_index(operation),
+        };
+        let bytes = operations.iter().map(of_all_indexes).sum::<usize>().min(MAX_CHANGED_BYTES);
         if bytes <= SMALL_ROW_BYTES {
             return Ok(None);
         }

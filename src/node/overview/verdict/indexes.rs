@@ -12,9 +12,11 @@ pub fn failed(facts: &Facts) -> Option<Finding> {
     let name = &index.name;
     let act = format!("Unique index {name} of bucket {bucket} has failed: remove the duplicates.");
     let why = "Two keys had the same values when it was built. It enforces nothing, and can't be queried.";
-    let pointers = index.definition.pointers().into_iter();
-    let fields: String =
-        pointers.map(|pointer| format!("'{}' ", pointer.replace('\'', r"'\''"))).collect();
+    let quoted = |text: &str| format!("'{}' ", text.replace('\'', r"'\''"));
+    let mut arguments: String = index.definition.pointers().iter().map(|it| quoted(it)).collect();
+    if !index.definition.prefix().is_empty() {
+        arguments += &format!("--prefix={}", quoted(index.definition.prefix()));
+    }
     Some(
         Finding::new(Severity::Warn, "index-failed", facts.data(), act)
             .because(why)
@@ -26,7 +28,7 @@ pub fn failed(facts: &Facts) -> Option<Finding> {
             .advise(
                 "Then",
                 "Build the index again.",
-                Some(format!("starling index create {bucket} {name} {fields}--unique")),
+                Some(format!("starling index create {bucket} {name} {arguments}--unique")),
             ),
     )
 }

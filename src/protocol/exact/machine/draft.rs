@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use super::{StateMachine, stamp_after};
 use crate::causality::Value;
-use crate::document::{Counters, DocumentEdit, DocumentError, JsonRules, edit_value};
+use crate::document::{
+    Counters, DocumentEdit, DocumentError, EditOutcome, FieldNote, JsonRules, edit_with_note,
+};
 use crate::exact::command::{
     KeyAction, KeyHead, KeyOperation, KeyState, MOST_READ_BYTES, MOST_READ_MEMORY, TransactionEnd,
     TransactionTerms,
 };
 use crate::exact::rows::{RowName, StateRow};
-use starling_types::{ACCOUNTS_SINCE, Key, Lifespan};
+use starling_types::{ACCOUNTS_SINCE, FIELD_CONDITIONS_SINCE, Key, Lifespan};
 
 /// The keys that a transaction has written so far, before it is known to succeed.
 pub(super) struct Draft<'a> {
@@ -19,6 +21,8 @@ pub(super) struct Draft<'a> {
     terms: TransactionTerms,
     pub revision: u64,
     pub written: BTreeMap<Key, KeyState>,
+    /// The notes of edits, by operation index.
+    pub notes: Vec<(u32, FieldNote)>,
     /// The total size of the values that edits have parsed. Limiting it bounds a transaction's run time on every
     /// member.
     edited_bytes: u64,
@@ -46,7 +50,15 @@ impl KeyOperation {
 impl<'a> Draft<'a> {
     pub fn new(machine: &'a StateMachine, time_ms: u64, terms: TransactionTerms) -> Self {
         let revision = machine.head.revision;
-        Self { machine, time_ms, terms, revision, written: BTreeMap::new(), edited_bytes: 0 }
+        Self {
+            machine,
+            time_ms,
+            terms,
+            revision,
+            written: BTreeMap::new(),
+            notes: Vec::new(),
+            edited_bytes: 0,
+        }
     }
 
     /// Executes the operations and returns the outcome. `Err` means that nothing may be written.
@@ -58,7 +70,7 @@ impl<'a> Draft<'a> {
         let (mut counted, mut refused, mut memory) = (Vec::new(), Vec::new(), 0);
         for (place, operation) in (0..).zip(operations) {
             let before = self.machine.key(&operation.key);
-            match self.perform(operation) {
+            match self.perform(place, operation) {
                 Ok((result, counters)) => {
                     memory += result.memory_bytes();
                     if memory > MOST_READ_MEMORY && self.terms.level >= ACCOUNTS_SINCE {
@@ -89,6 +101,7 @@ impl<'a> Draft<'a> {
 
     fn perform(
         &mut self,
+        place: u32,
         operation: KeyOperation,
     ) -> Result<(KeyState, Counters), OperationFailure> {
         let KeyOperation { key, conditions, action } = operation;
@@ -113,10 +126,23 @@ impl<'a> Draft<'a> {
                 }
                 let most_bytes = usize::try_from(most_bytes).unwrap_or(usize::MAX);
                 let edit = DocumentEdit::parse_by(&source, JsonRules::at(self.terms.level))?;
-                let edited = edit_value(self.value(&key), &edit, most_bytes)?;
-                let value;
-                (value, counters) = edited.ok_or(OperationFailure::Condition)?;
-                (Some(value), lifespan)
+                let EditOutcome { result, note } =
+                    edit_with_note(self.value(&key), &edit, most_bytes)?;
+                if self.terms.level >= FIELD_CONDITIONS_SINCE {
+                    self.notes.extend(note.map(|note| (place, note)));
+                }
+                let edited;
+                (edited, counters) = result.ok_or(OperationFailure::Condition)?;
+                if !edit.is_check() {
+                    (Some(edited), lifespan)
+                } else if lifespan != Lifespan::Kept
+                    && let Some(value) = self.value(&key)
+                {
+                    // A check with a `ttl` is a touch.
+                    (Some(value.rewritten()), lifespan)
+                } else {
+                    return Ok((self.checked(before), counters));
+                }
             }
         };
         self.revision += 1;
@@ -134,6 +160,16 @@ impl<'a> Draft<'a> {
         };
         self.written.insert(key, KeyState { head, value });
         Ok((KeyState { head, value: None }, counters))
+    }
+
+    /// The result of a check. The response to an edit needs a version, so an unknown key counts as deleted at the
+    /// present revision.
+    fn checked(&self, mut head: KeyHead) -> KeyState {
+        if head.revision == 0 {
+            head.revision = self.revision.max(1);
+            head.salt = self.machine.head.salt();
+        }
+        KeyState { head, value: None }
     }
 
     /// A key's head before the transaction. An expired value is treated as absent. Expired values occur only in the dry

@@ -61,7 +61,7 @@ impl NewPositions {
             if bytes >= MOST_ROW_BYTES {
                 return Self { left_out: Some(key.clone()), ..new };
             }
-            let terms = value.map(|value| ValueTerms::of(value, &definitions));
+            let terms = value.map(|value| ValueTerms::of_key(key, value, &definitions));
             new.skipped += u64::from(terms.as_ref().is_some_and(|terms| terms.is_skipped));
             for (place, DeclaredIndex { name, id, definition }) in indexes.iter().enumerate() {
                 let (mut positions, mut claims) = (Vec::new(), Vec::new());
@@ -129,7 +129,8 @@ impl StateMachine {
             changed.extend(holder.filter(is_expired));
         }
         for key in changed.into_iter().filter(|key| self.key(key).is_live()) {
-            needed.extend(indexes.iter().map(|it| RowName::IndexPositions(it.id, key.clone())));
+            let covering = indexes.iter().filter(|it| it.definition.covers(key));
+            needed.extend(covering.map(|it| RowName::IndexPositions(it.id, key.clone())));
         }
         // Don't load the rows of a removed index: the store still has them until the caller stores this machine's
         // changes.

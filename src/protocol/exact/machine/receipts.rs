@@ -2,7 +2,7 @@
 
 use super::StateMachine;
 use crate::causality::Intent;
-use crate::document::{Counters, DocumentEdit};
+use crate::document::{Counters, DocumentEdit, FieldNote};
 use crate::exact::command::{
     KeyAction, KeyOperation, ReceiptAccount, Transaction, TransactionEnd, TransactionOutcome,
     TransactionTerms,
@@ -27,22 +27,23 @@ impl StateMachine {
         let (intent, terms) = (transaction.intent, transaction.terms);
         let known =
             intent.and_then(|intent| Some((intent, self.row(&RowName::Named(intent.key))?)));
-        let (end, is_replay) = match known {
+        let (end, is_replay, notes) = match known {
             Some((intent, StateRow::Named(request, first))) if *request == intent.request => {
-                (with_paths(first.end.clone(), &transaction.operations), true)
+                (with_paths(first.end.clone(), &transaction.operations), true, first.notes.clone())
             }
-            Some(_) => (TransactionEnd::KeyReused, false),
+            Some(_) => (TransactionEnd::KeyReused, false, Vec::new()),
             None => {
-                let end = self.transact(transaction, time_ms);
+                let mut notes = Vec::new();
+                let end = self.transact(transaction, time_ms, &mut notes);
                 let is_kept =
                     !matches!(end, TransactionEnd::ReceiptsFull | TransactionEnd::AccountFull);
                 if let Some(intent) = intent.filter(|_| is_kept) {
-                    self.keep_named(intent, &end, terms, time_ms);
+                    self.keep_named(intent, &end, notes.clone(), terms, time_ms);
                 }
-                (end, false)
+                (end, false, notes)
             }
         };
-        TransactionOutcome { end, is_replay, keys: self.head.keys }
+        TransactionOutcome { end, is_replay, keys: self.head.keys, notes }
     }
 
     /// Refuses a transaction whose receipt has no room. An account may never have more than it leaves to the others.
@@ -75,6 +76,7 @@ impl StateMachine {
         &mut self,
         Intent { key, request }: Intent,
         end: &TransactionEnd,
+        notes: Vec<(u32, FieldNote)>,
         terms: TransactionTerms,
         time_ms: u64,
     ) {
@@ -91,7 +93,7 @@ impl StateMachine {
             };
             self.set(RowName::NamedBytes(key), Some(row));
         }
-        let outcome = TransactionOutcome { end, is_replay: false, keys: self.head.keys };
+        let outcome = TransactionOutcome { end, is_replay: false, keys: self.head.keys, notes };
         self.set(RowName::Named(key), Some(StateRow::Named(request, outcome)));
         self.set_dated(Dated { row: DatedRow::Named(key), ms: self.receipt_date_ms(time_ms) });
         self.head.named += 1;
