@@ -145,6 +145,7 @@ class DataCheck:
         browser.driver.refresh()
         browser.wait_for("#summary", "4 keys.")
         self.open("books/")
+        browser.wait_for("#total", "130 keys in all.")
         browser.click("Show more")
         browser.wait_for("#summary", "130 keys,")
 

@@ -273,6 +273,9 @@ class ObjectCheck(DataCheck):
         first = len(self.rows())
         browser.click("Show more")
         browser.wait("more keys with their values", lambda: has_values(first + 1))
+        self.cluster.send_json("PATCH", "/v1/buckets/slow", limits={"requests_per_second": 100})
+        browser.click("Count all")
+        browser.wait_for("#total", "150 keys in all.")
 
     def query_shows_its_hint(self) -> None:
         self.open("issues/?index=by-assignee&equal0=null")

@@ -60,6 +60,7 @@ const FILES: &[File] = files![
     "tasks.mjs",
     "text.mjs",
     "token.mjs",
+    "total.mjs",
     "value.mjs",
     "verdict.css",
     "verdict.mjs",

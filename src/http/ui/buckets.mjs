@@ -136,9 +136,10 @@ export function propertyTags(name) {
   const used = bucket.used_bytes === undefined ? "" : `, ${size(bucket.used_bytes)} used`;
   const tags = [
     bucket.dropping && "being dropped",
-    ...Object.entries(bucket.indexes ?? {}).map(([index, { unique }]) => {
+    ...Object.entries(bucket.indexes ?? {}).map(([index, { unique, prefix }]) => {
       const state = bucket.index_states?.[index] ?? "ready";
-      return `${unique ? "unique " : ""}index ${index}${state === "ready" ? "" : ` (${state})`}`;
+      const keys = prefix ? ` of ${prefix}…` : "";
+      return `${unique ? "unique " : ""}index ${index}${keys}${state === "ready" ? "" : ` (${state})`}`;
     }),
     bucket.changes && (typeof followers === "number" ? `changes: ${count(followers, "follower")}` : "changes"),
     bucket.ttl && `ttl ${bucket.ttl}`,

@@ -2,7 +2,7 @@
 
 import { ask, describe } from "./api.mjs";
 
-/** @typedef {{fields: string[], unique?: boolean}} Index */
+/** @typedef {{fields: string[], unique?: boolean, prefix?: string}} Index */
 /**
  * @typedef {object} Properties
  * @property {boolean} [exact]

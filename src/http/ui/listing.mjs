@@ -5,6 +5,7 @@ import { asText, encodeKey, fromBase64, keyText, parseKey, utf8 } from "./bytes.
 import { FieldColumns, cellsOf } from "./columns.mjs";
 import { fill, make, prose, sign } from "./dom.mjs";
 import { keyLink } from "./route.mjs";
+import { totalView } from "./total.mjs";
 import { button, small, table } from "./widgets.mjs";
 import { clock, count, size, span } from "./words.mjs";
 
@@ -151,6 +152,7 @@ function valueCell({ deleted, siblings, preview, content_type: type }) {
  */
 export function listView(bucket, url, signal, wanted) {
   const summary = make("p", { id: "summary", class: "about", role: "status" }, "Loading …");
+  const total = make("p", { id: "total", class: "about" });
   const hint = make("p", { id: "hint", class: "problem", role: "status" });
   const results = make("div");
   /** @type {Map<string, Entry>} */
@@ -175,8 +177,9 @@ export function listView(bucket, url, signal, wanted) {
       for (const entry of page.entries) found.set(nameOf(entry), entry);
       cursor = page.cursor;
       const order = page.isSorted || isWhole ? "" : ", in no particular order";
-      const total = `${count(found.size, "key")}${cursor ? " so far" : ""}${order}.`;
-      fill(summary, found.size || cursor ? `${total} ${page.problem}`.trim() : "No keys found.");
+      const shown = `${count(found.size, "key")}${cursor ? " so far" : ""}${order}.`;
+      fill(summary, found.size || cursor ? `${shown} ${page.problem}`.trim() : "No keys found.");
+      if (cursor && !total.hasChildNodes()) fill(total, totalView(bucket, url, signal));
       if (page.hint) fill(hint, prose(`Hint: ${page.hint}`));
       action = cursor ? "Show more" : "";
     } catch (error) {
@@ -187,5 +190,5 @@ export function listView(bucket, url, signal, wanted) {
     isLoading = false;
   }
   load();
-  return [summary, hint, results];
+  return [summary, total, hint, results];
 }
