@@ -117,8 +117,9 @@ class AsyncBucket(Generic[T, D]):
     ) -> dict[str, int]:
         """Changes parts of a JSON object without reading it. Returns the incremented numbers by their paths.
 
-        The bucket needs the property `documents` or `exact`. Raises `Conflict` if a bound fails, or if the
-        key has changed since the entry in `replaces`. With `if_exists`, it also does if the key has no value.
+        The bucket needs the property `documents` or `exact`. Raises `Conflict` if `expect` or a bound fails,
+        or if the key has changed since the entry in `replaces`. With `if_exists`, it also does if the key has
+        no value.
         """
         return await self._run(self._calls.edit(key, options, replaces, if_exists))
 
@@ -225,6 +226,10 @@ class AsyncBucket(Generic[T, D]):
         """
         return await self._run(self._calls.page(prefix, limit, cursor, selection))
 
+    async def count(self, prefix: Key = "", **selection: Unpack[Selection]) -> int:
+        """Counts the keys of `list`, without transferring them. Each page has its own timeout."""
+        return await self._run(self._calls.count(prefix, selection))
+
     async def find(
         self, index: str, *equal: Scalar, **options: Unpack[FindOptions]
     ) -> AsyncIterator[Present[T]]:
@@ -264,6 +269,14 @@ class AsyncBucket(Generic[T, D]):
     ) -> Page[T]:
         """Reads some entries of `find`. `Page.next` is the cursor of the next ones."""
         return await self._run(Query(self._calls, index, equal, options).page(cursor, limit))
+
+    async def find_one(self, index: str, *equal: Scalar, **options: Unpack[FindOptions]) -> Present[T] | None:
+        """Returns the first entry of `find`, or `None` if nothing matches."""
+        return await self._run(Query(self._calls, index, equal, options).first())
+
+    async def find_count(self, index: str, *equal: Scalar, **options: Unpack[FindOptions]) -> int:
+        """Counts the entries of `find`, without transferring them. Each page has its own timeout."""
+        return await self._run(Query(self._calls, index, equal, options).count())
 
 
 class AsyncClient(

@@ -128,7 +128,10 @@ class _Operations(Generic[T, D]):
         ttl: Ttl | None = None,
         **operations: Unpack[EditOperations],
     ) -> Self:
-        """Edits a JSON object. The batch fails if a bound fails. The entry has `counters`, and no value."""
+        """Edits a JSON object. The entry has `counters`, and no value.
+
+        The batch fails if `expect` or a bound fails.
+        """
         check_names(operations, ("key", "replaces", "if_exists", "ttl", *OF_EDITS))
         fields = [*bound_to(replaces, key, if_exists), *self._lifetime(ttl)]
         return self._add("POST", key, fields, edit=encode_edit(operations))
@@ -179,13 +182,19 @@ class _Operations(Generic[T, D]):
         request = _AtomicRequest(list(self._planned), options.for_writes)
         keys = (one.key for one in request.planned)
         answer = yield from self._calls.send(keys, request, self._calls.deadline(options))
-        return [self._entry(*done) for done in zip(request.planned, request.results(answer))]
+        results = request.results(answer)
+        for result in results:
+            self._calls.sender.hints.log_once(result)
+        return [self._entry(*done) for done in zip(request.planned, results)]
 
     def _entry(self, planned: _Planned, result: Mapping[str, Any]) -> Found[T, Any]:
         values = self._calls.values
         if planned.stored is not None:
             return Present(planned.key, seen_in_item(result, 1), [planned.stored], values)
         if planned.edit is not None:
+            # An edit with only `expect` creates no value, and a key without a value has no ETag.
+            if planned.edit.has_expect and not result.get("etag"):
+                return Missing(planned.key, seen_in_item(result, 0), [], values)
             return Edited(planned.key, seen_in_item(result, 1), result["counters"], values)
         if result["status"] == 200:
             return listed_entry(result, planned.key, values)

@@ -24,9 +24,12 @@ def read_properties(calls: Calls[Any], deadline: Deadline) -> Steps[dict[str, An
 def is_same_index(wanted: Any, current: Any) -> bool:
     """Whether a patch leaves a definition as it is. `None` stands for no index."""
     if isinstance(wanted, dict) and isinstance(current, dict):
-        patched = {**current, **wanted}
-        return {**patched, "unique": patched.get("unique") or False} == {"unique": False, **current}
+        return _with_defaults({**current, **wanted}) == _with_defaults(current)
     return wanted is None and current is None
+
+
+def _with_defaults(index: Mapping[str, Any]) -> dict[str, Any]:
+    return {**index, "unique": index.get("unique") or False, "prefix": index.get("prefix") or ""}
 
 
 def indexes_in_state(patch: Mapping[str, Any], current: Mapping[str, Any], state: str) -> list[str]:

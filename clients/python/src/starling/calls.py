@@ -229,13 +229,15 @@ class Calls(Generic[T]):
             if request.tries == 1 and not refusal.maybe_applied:
                 name.release()
             raise
-        counters = None
+        response = None
         with contextlib.suppress(Refused):
-            counters = edit.counters_in(answer.json())
+            response = answer.json()
+        counters = edit.counters_in(response)
         if answer.status != 200 or counters is None:
             raise _from_no_node(request, answer)
         if request.tries == 1:
             name.release()
+        self.sender.hints.log_once(response)
         return counters
 
     def _request(self, method: str, key: Key, data: bytes, headers: Headers, options: Options) -> Request:

@@ -18,6 +18,7 @@ class Edit(NamedTuple):
 
     json: bytes
     incremented: tuple[str, ...]
+    has_expect: bool
 
     def counters_in(self, response: Any) -> Counters | None:
         """Reads the counters of a response. Returns `None` if the response can't come from a node."""
@@ -40,7 +41,7 @@ def encode_edit(given: Mapping[str, Any]) -> Edit:
     for path, amount in increments.items():
         if not _is_integer(amount):
             raise TypeError(f"the increment of {path!r} must be an integer, not {amount!r}")
-    return Edit(Json().encode(operations), tuple(increments))
+    return Edit(Json().encode(operations), tuple(increments), "expect" in operations)
 
 
 def _is_integer(value: Any) -> bool:

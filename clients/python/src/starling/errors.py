@@ -48,6 +48,8 @@ class Conflict(Error):
 
     keys: Sequence[str] = ()
     """After an atomic batch: the keys whose conditions have failed."""
+    field: str | None = None
+    """The path of the `expect` or the bound that has failed. In an atomic batch, the first one."""
 
 
 class Refused(Error):

@@ -108,11 +108,12 @@ class History:
         if code == NOT_UNIQUE:
             return NotUnique(said, index=answer.problem.get("index", ""), request_id=request_id)
         if answer.status == 412:
-            # If a bound of an edit has failed, the response has the ETag of the key's value.
+            # If a bound or an `expect` has failed, the response has the ETag of the key's value.
             if ("If-Match", "*") in self._request.headers and not answer.header(b"etag"):
                 said = f"{self._request.path} has no value, so nothing was written"
             conflict = Conflict(said, code=code, request_id=request_id, maybe_applied=answer.maybe_applied)
             conflict.keys = self._request.changed_keys(answer)
+            conflict.field = answer.problem.get("field")
             return conflict
         maybe_applied = bool(self._request.write_id) and (self._request.in_doubt or answer.maybe_applied)
         return Refused(

@@ -9,6 +9,7 @@ from .answers import Answer
 from .batches import Batch, Operation, in_requests
 from .builds import read_properties
 from .calls import Calls
+from .counts import add_up
 from .entry import Found, Missing, Page, Seen
 from .errors import Error, Refused, SomeFailed, Unavailable
 from .keys import Key, encode
@@ -142,7 +143,8 @@ class BucketCalls(Calls[T]):
         self, prefix: Key, limit: int, cursor: str | None, selection: Mapping[str, Any]
     ) -> Steps[Page[T]]:
         check_names(selection, ("prefix", "limit", "cursor", *Selection.__annotations__))
-        page = yield from self._list(prefix, cursor, selection, f"&values=true&limit={limit}")
+        answer = yield from self._list(prefix, cursor, selection, f"&values=true&limit={limit}", Work.LIST)
+        page = answer.json()
         return Page([listed_entry(item, None, self.values) for item in page["keys"]], page["next"])
 
     def page_of_list(self, prefix: Key, cursor: str | None, selection: Mapping[str, Any]) -> Steps[Page[T]]:
@@ -154,10 +156,19 @@ class BucketCalls(Calls[T]):
     ) -> Steps[tuple[list[str], str | None]]:
         """Some keys without their values, and the cursor of the next ones."""
         check_names(selection, ("prefix", *Selection.__annotations__))
-        page = yield from self._list(prefix, cursor, selection, f"&limit={_MOST_KEYS}")
+        answer = yield from self._list(prefix, cursor, selection, f"&limit={_MOST_KEYS}", Work.LIST)
+        page = answer.json()
         return [key_in(item) for item in page["keys"]], page["next"]
 
-    def _list(self, prefix: Key, cursor: str | None, selection: Mapping[str, Any], query: str) -> Steps[Any]:
+    def count(self, prefix: Key, selection: Mapping[str, Any]) -> Steps[int]:
+        check_names(selection, ("prefix", *Selection.__annotations__))
+        return add_up(
+            lambda cursor: self._list(prefix, cursor, selection, "&count=true", work=None), self.sender.hints
+        )
+
+    def _list(
+        self, prefix: Key, cursor: str | None, selection: Mapping[str, Any], query: str, work: Work | None
+    ) -> Steps[Answer]:
         given = dict(selection)
         for name, text in [
             ("prefix", prefix),
@@ -169,9 +180,8 @@ class BucketCalls(Calls[T]):
         if given.pop("reverse", False):
             query += "&reverse=true"
         options = self.options.having(given)
-        request = Request("GET", f"/v1/keys/{self.bucket}", query + options.for_reads, work=Work.LIST)
-        answer = yield from self._send_list(request, self.deadline(options))
-        return answer.json()
+        request = Request("GET", f"/v1/keys/{self.bucket}", query + options.for_reads, work=work)
+        return (yield from self._send_list(request, self.deadline(options)))
 
     def _send_list(self, request: Request, deadline: Deadline) -> Steps[Answer]:
         """Sends the session only to an exact bucket. The lists of other buckets refuse it."""

@@ -7,8 +7,10 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import Any, Generic, TypeVar
 
+from .answers import Answer
 from .calls import Calls
-from .entry import Page
+from .counts import add_up
+from .entry import Page, Present
 from .keys import check_name, encode
 from .options import FindOptions, check_names
 from .pace import Work
@@ -40,13 +42,24 @@ class Query(Generic[T]):
         page = yield from self._ask(cursor, f"&limit={_MOST_KEYS}")
         return [key_in(item) for item in page["keys"]], page["next"]
 
+    def first(self) -> Steps[Present[T] | None]:
+        page = yield from self.page(None, limit=1)
+        while not page.entries and page.next is not None:
+            page = yield from self.page(page.next, limit=1)
+        return next(iter(page), None)
+
+    def count(self) -> Steps[int]:
+        return add_up(lambda cursor: self._send(cursor, "&count=true", work=None), self._calls.sender.hints)
+
     def _ask(self, cursor: str | None, query: str) -> Steps[Any]:
-        query += self._conditions + (f"&cursor={encode(cursor)}" if cursor else "")
-        request = Request("GET", self._path, query, work=Work.LIST)
-        answer = yield from self._calls.sender.send(request, self._calls.deadline(self._options))
-        page = answer.json()
+        page = (yield from self._send(cursor, query, Work.LIST)).json()
         self._calls.sender.hints.log_once(page)
         return page
+
+    def _send(self, cursor: str | None, query: str, work: Work | None) -> Steps[Answer]:
+        query += self._conditions + (f"&cursor={encode(cursor)}" if cursor else "")
+        request = Request("GET", self._path, query, work=work)
+        return self._calls.sender.send(request, self._calls.deadline(self._options))
 
 
 def _conditions(equal: Sequence[Any], given: Mapping[str, Any]) -> str:

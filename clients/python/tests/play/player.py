@@ -129,7 +129,8 @@ class Player:
         options.update((part, _scalar(step[part])) for part in parts if part in step)
         equal = map(_scalar, step.get("equal", []))
         called = getattr(self._bucket, step["call"])(step["index"], *equal, **options)
-        return self._client.result(called) if step["call"] == "find_page" else self._client.listed(called)
+        is_iterator = step["call"] in ("find", "find_keys")
+        return self._client.listed(called) if is_iterator else self._client.result(called)
 
     def _atomic(self, operations: list[dict[str, Any]]) -> Any:
         batch = self._bucket.atomic()
@@ -201,6 +202,8 @@ def _view_error(error: Exception) -> dict[str, Any]:
     view["maybe_applied"] = error.maybe_applied
     if isinstance(error, (starling.SomeFailed, starling.Conflict)):
         view["keys"] = sorted(error.keys)
+    if isinstance(error, starling.Conflict):
+        view["field"] = error.field
     if isinstance(error, starling.SomeFailed):
         view["errors"] = {key: _view_error(each) for key, each in error.errors.items()}
     if isinstance(error, starling.NotUnique):
