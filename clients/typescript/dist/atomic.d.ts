@@ -17,7 +17,7 @@ export declare class Atomic<T extends V, V = T> {
     create(key: Key, value: T, options?: Pick<PutOptions, "ttl"> & Attributes): this;
     /** Deletes a key. With `replaces`, the batch fails if the key has changed since that entry. */
     delete(key: Key, options?: Pick<DeleteOptions, "replaces" | "ifExists">): this;
-    /** Edits a JSON object. The batch fails if a bound fails. The entry has `counters`, and no value. */
+    /** Edits a JSON object. The batch fails if `expect` or a bound fails. The entry has `counters`, and no value. */
     edit(key: Key, edit: Edit, options?: Pick<EditOptions, "replaces" | "ifExists" | "ttl">): this;
     /** Adds to the integer at a path, as `edit` does. */
     increment(key: Key, path: string, by?: number, options?: Pick<EditOptions, "ifExists" | "ttl">): this;

@@ -39,7 +39,7 @@ export class Atomic {
         checkOptions("delete in an atomic batch", options, ["replaces", "ifExists"]);
         return this.add("DELETE", key, { condition: conditionOf(key, options) });
     }
-    /** Edits a JSON object. The batch fails if a bound fails. The entry has `counters`, and no value. */
+    /** Edits a JSON object. The batch fails if `expect` or a bound fails. The entry has `counters`, and no value. */
     edit(key, edit, options = {}) {
         checkOptions("edit in an atomic batch", options, ["replaces", "ifExists", "ttl"]);
         return this.add("POST", key, {
@@ -97,6 +97,8 @@ export class Atomic {
         if (results.length !== planned.length) {
             throw fromNoNode(`${results.length} results for ${planned.length} operations`);
         }
+        for (const result of results)
+            transport.logHint(result);
         const seen = await allUnpacked(planned.map(({ key }, at) => fromListed(results[at] ?? {}, key)));
         return planned.map((one, at) => {
             const counters = one.edit ? countersIn(results[at], one.edit) : {};
@@ -107,7 +109,9 @@ export class Atomic {
         });
     }
     entry({ stored, attributes, edit }, seen) {
-        if (edit)
+        // An edit with only `expect` creates no value, and a key without a value has no ETag.
+        const isMissing = edit?.hasExpect && seen.etag === undefined;
+        if (edit && !isMissing)
             return edited(seen);
         return read(this.scope.kind, stored === undefined ? seen : { ...seen, attributes, values: [{ bytes: bytesOf(stored) }] });
     }

@@ -34,8 +34,8 @@ export declare class Bucket<T extends V, V = T> {
     update(key: Key, change: (entry: Draft<V, T>) => unknown, options?: WriteOptions): Promise<Entry<V, T>>;
     /**
      * Changes parts of a JSON object without reading it, and returns the incremented numbers by their paths. The bucket
-     * needs the property `documents` or `exact`. Throws a `Conflict` if a bound fails, or if the key has changed since the
-     * entry in `replaces`.
+     * needs the property `documents` or `exact`. Throws a `Conflict` if `expect` or a bound fails, or if the key has changed
+     * since the entry in `replaces`.
      */
     edit(key: Key, edit: Edit, options?: EditOptions): Promise<Counters>;
     /** Adds to the integer at a path such as `"/visits"`, as `edit` does. Returns the new number. */
@@ -49,6 +49,8 @@ export declare class Bucket<T extends V, V = T> {
     keys(prefix?: Key, options?: ListOptions): AsyncGenerator<string, void, undefined>;
     /** Reads one page of the keys with a prefix. `start` and `end` are whole keys, as in `list`. */
     page(prefix?: Key, options?: PageOptions): Promise<Page<T>>;
+    /** Counts the keys of `list`, without transferring them. Each page has its own timeout. */
+    count(prefix?: Key, options?: ListOptions): Promise<number>;
     /**
      * The entries that match in an index: `find("by-status", ["paid"], { start: "2026-12" })`. `equal` has the values of the
      * first fields. Entries are sorted by the fields, and a key comes once for each match.
@@ -58,6 +60,10 @@ export declare class Bucket<T extends V, V = T> {
     findKeys(index: string, equal?: readonly Scalar[], options?: FindOptions): AsyncGenerator<string, void, undefined>;
     /** Some entries of `find`. The page's `next` is the `cursor` of the next ones. */
     findPage(index: string, equal?: readonly Scalar[], options?: FindPageOptions): Promise<Page<T>>;
+    /** The first entry of `find`, or `undefined` if nothing matches. */
+    findOne(index: string, equal?: readonly Scalar[], options?: FindOptions): Promise<Entry<T> | undefined>;
+    /** Counts the entries of `find`, without transferring them. Each page has its own timeout. */
+    findCount(index: string, equal?: readonly Scalar[], options?: FindOptions): Promise<number>;
     /** Stores many values, up to 1,000 a request. Throws `SomeFailed` if some could not be stored. */
     putMany(items: Each<readonly [Key, T]>, options?: WriteOptions): Promise<void>;
     /** Reads many keys, in their order. Throws `SomeFailed` if some could not be read. */

@@ -7,12 +7,12 @@ import { sendEdit } from "./edits.js";
 import { read } from "./entry.js";
 import { Conflict } from "./errors.js";
 import { nameOf } from "./keys.js";
-import { keys, list, page } from "./lists.js";
+import { count, keys, list, page } from "./lists.js";
 import { check, run } from "./many.js";
 import { deletes, found, gets, puts } from "./operations.js";
 import { checkKind, checkOptions, TAKEN, } from "./options.js";
 import { configure } from "./properties.js";
-import { find, findKeys, findPage } from "./queries.js";
+import { find, findCount, findKeys, findOne, findPage } from "./queries.js";
 import { get } from "./reading.js";
 import { begin, encode } from "./scope.js";
 import { touch } from "./touch.js";
@@ -73,8 +73,8 @@ export class Bucket {
     }
     /**
      * Changes parts of a JSON object without reading it, and returns the incremented numbers by their paths. The bucket
-     * needs the property `documents` or `exact`. Throws a `Conflict` if a bound fails, or if the key has changed since the
-     * entry in `replaces`.
+     * needs the property `documents` or `exact`. Throws a `Conflict` if `expect` or a bound fails, or if the key has changed
+     * since the entry in `replaces`.
      */
     async edit(key, edit, options = {}) {
         return sendEdit(this.scope, this.begin("edit", key, options), { key, edit, options });
@@ -100,6 +100,10 @@ export class Bucket {
     page(prefix = "", options = {}) {
         return page(this.scope, prefix, options);
     }
+    /** Counts the keys of `list`, without transferring them. Each page has its own timeout. */
+    count(prefix = "", options = {}) {
+        return count(this.scope, prefix, options);
+    }
     /**
      * The entries that match in an index: `find("by-status", ["paid"], { start: "2026-12" })`. `equal` has the values of the
      * first fields. Entries are sorted by the fields, and a key comes once for each match.
@@ -114,6 +118,14 @@ export class Bucket {
     /** Some entries of `find`. The page's `next` is the `cursor` of the next ones. */
     findPage(index, equal = [], options = {}) {
         return findPage(this.scope, { index, equal, options });
+    }
+    /** The first entry of `find`, or `undefined` if nothing matches. */
+    findOne(index, equal = [], options = {}) {
+        return findOne(this.scope, { index, equal, options });
+    }
+    /** Counts the entries of `find`, without transferring them. Each page has its own timeout. */
+    findCount(index, equal = [], options = {}) {
+        return findCount(this.scope, { index, equal, options });
     }
     /** Stores many values, up to 1,000 a request. Throws `SomeFailed` if some could not be stored. */
     async putMany(items, options = {}) {

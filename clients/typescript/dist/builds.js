@@ -14,9 +14,10 @@ export function hasIndex(current, name, wanted) {
     const index = new Map(Object.entries(current.indexes ?? {})).get(name);
     if (!wanted || !index)
         return wanted === null && !index;
-    const { fields = index.fields, unique = index.unique, ...unknown } = wanted;
+    const { fields = index.fields, unique = index.unique, prefix = index.prefix, ...unknown } = wanted;
     return (JSON.stringify(fields) === JSON.stringify(index.fields) &&
         (unique ?? false) === (index.unique ?? false) &&
+        (prefix ?? "") === (index.prefix ?? "") &&
         Object.keys(unknown).length === 0);
 }
 /**

@@ -15,6 +15,8 @@ export interface Edit {
     readonly set?: ByPath<unknown> | undefined;
     /** Removes fields. */
     readonly delete?: readonly string[] | undefined;
+    /** In an exact bucket: the edit fails with a `Conflict` unless the fields have these values before it. `null` also matches a missing field. */
+    readonly expect?: ByPath<unknown> | undefined;
     /** In an exact bucket: the edit fails with a `Conflict` if a number of the result is less. */
     readonly at_least?: ByPath<number | undefined> | undefined;
     /** In an exact bucket: the edit fails with a `Conflict` if a number of the result is greater. */
@@ -26,6 +28,7 @@ export type Counters = ByPath<number>;
 export interface EncodedEdit {
     readonly json: string;
     readonly incremented: readonly string[];
+    readonly hasExpect: boolean;
 }
 /** Encodes an edit. Throws a `TypeError` for a wrong one. */
 export declare function encodeEdit(edit: Edit): EncodedEdit;

@@ -6,7 +6,7 @@ import { send } from "./scope.js";
 import { parseJson } from "./seen.js";
 import { writeJson } from "./values/json.js";
 import { conditionOf, conflictTextOf } from "./writing.js";
-const OPERATIONS = ["increment", "add", "remove", "set", "delete", "at_least", "at_most"];
+const OPERATIONS = ["increment", "add", "remove", "set", "delete", "expect", "at_least", "at_most"];
 /** Encodes an edit. Throws a `TypeError` for a wrong one. */
 export function encodeEdit(edit) {
     if (!isObject(edit)) {
@@ -22,7 +22,17 @@ export function encodeEdit(edit) {
             throw new TypeError(`the increment of ${path} must be a safe integer, not ${String(amount)}`);
         }
     }
-    return { json: writeJson(edit), incremented: amounts.map(([path]) => path) };
+    for (const [path, expected] of Object.entries(edit.expect ?? {})) {
+        // JSON would leave the path out, and the edit would lose its condition.
+        if (expected === undefined) {
+            throw new TypeError(`expect has undefined for ${path}: use null for a missing field`);
+        }
+    }
+    return {
+        json: writeJson(edit),
+        incremented: amounts.map(([path]) => path),
+        hasExpect: Boolean(edit.expect),
+    };
 }
 /** Reads the counters of a response. Returns `undefined` if the response can't come from a node. */
 export function countersIn(response, { incremented }) {
@@ -77,17 +87,19 @@ export async function sendEdit(scope, task, what) {
             release();
         throw error;
     });
-    const counters = countersOf(answer, edit);
-    if (counters === undefined) {
+    const response = responseOf(answer);
+    const counters = countersIn(response, edit);
+    if (!response || counters === undefined) {
         const failure = { status: answer.status, requestId: id, maybeApplied: true };
         throw new Refused(`${task.label}: ${describeForeign(answer)}`, failure);
     }
     release();
+    transport.logHint(response);
     return counters;
 }
-function countersOf(answer, edit) {
+function responseOf(answer) {
     try {
-        return answer.status === 200 ? countersIn(parseJson(answer), edit) : undefined;
+        return answer.status === 200 ? parseJson(answer) : undefined;
     }
     catch {
         return undefined;

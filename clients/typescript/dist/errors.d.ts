@@ -24,12 +24,14 @@ export declare class StarlingError extends Error {
     readonly requestId: string | undefined;
     constructor(message: string, failure?: Failure);
 }
-/** The key has changed meanwhile, `create` found a value, or `ifExists` found none. */
+/** The key has changed meanwhile, `create` found a value, `ifExists` found none, or an edit's `expect` or bound has failed. */
 export declare class Conflict extends StarlingError {
     name: string;
     /** After an atomic batch: the keys whose conditions have failed. */
     readonly keys: readonly string[];
-    constructor(message: string, failure?: Failure, keys?: readonly string[]);
+    /** The path of the `expect` or the bound that has failed. In an atomic batch, the first one. */
+    readonly field: string | undefined;
+    constructor(message: string, failure?: Failure, keys?: readonly string[], field?: string);
 }
 /** The request can't be done, however often it is sent. */
 export declare class Refused extends StarlingError {

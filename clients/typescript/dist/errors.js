@@ -18,14 +18,17 @@ export class StarlingError extends Error {
         this.requestId = failure.requestId;
     }
 }
-/** The key has changed meanwhile, `create` found a value, or `ifExists` found none. */
+/** The key has changed meanwhile, `create` found a value, `ifExists` found none, or an edit's `expect` or bound has failed. */
 export class Conflict extends StarlingError {
     name = "Conflict";
     /** After an atomic batch: the keys whose conditions have failed. */
     keys;
-    constructor(message, failure = {}, keys = []) {
+    /** The path of the `expect` or the bound that has failed. In an atomic batch, the first one. */
+    field;
+    constructor(message, failure = {}, keys = [], field) {
         super(message, failure);
         this.keys = keys;
+        this.field = field;
     }
 }
 /** The request can't be done, however often it is sent. */

@@ -1,5 +1,6 @@
 // Lists of a bucket's keys, page by page.
 import { readProperties } from "./builds.js";
+import { addUp } from "./counts.js";
 import { read } from "./entry.js";
 import { toBytes } from "./keys.js";
 import { checkOptions, freshness, TAKEN } from "./options.js";
@@ -9,7 +10,7 @@ import { fromListed, keyOf, parseJson } from "./seen.js";
 export const MOST_KEYS = 1_000;
 /** One page of a list. */
 export async function page(scope, prefix, options) {
-    return pageOf(scope, await ask(scope, prefix, options, { values: "true" }));
+    return pageOf(scope, parseJson(await ask(scope, prefix, options, { values: "true" })));
 }
 /** Reads the values of a page. */
 export async function pageOf(scope, { keys, next }) {
@@ -18,14 +19,14 @@ export async function pageOf(scope, { keys, next }) {
     const entries = all.map((seen) => read(scope.kind, seen));
     return { entries, next, [Symbol.iterator]: () => entries[Symbol.iterator]() };
 }
-async function ask(scope, prefix, options, { values }) {
+async function ask(scope, prefix, options, { values, count }) {
     const { kind, defaults, transport, session } = scope;
     const task = begin(scope, "page", `list ${kind.bucket}`, options);
     const bytes = (key) => (key === undefined ? undefined : toBytes(key));
     const beginning = toBytes(prefix);
     const request = {
         method: "GET",
-        work: "list",
+        work: count ? undefined : "list",
         path: `/v1/keys/${kind.bucket}`,
         parameters: {
             prefix: beginning.length > 0 ? beginning : undefined,
@@ -34,6 +35,7 @@ async function ask(scope, prefix, options, { values }) {
             reverse: options.reverse ? "true" : undefined,
             limit: options.limit?.toString(),
             values,
+            count,
             cursor: options.cursor ?? undefined,
             ...freshness(options, defaults),
             timeout: true,
@@ -42,9 +44,9 @@ async function ask(scope, prefix, options, { values }) {
     // Only the lists of an exact bucket take a session.
     if (session &&
         (session.tokens.ofBucket(kind.bucket) || (await readProperties(scope, task)).exact)) {
-        return parseJson(await session.sendList(kind.bucket, request, task));
+        return session.sendList(kind.bucket, request, task);
     }
-    return parseJson(await transport.send(request, task));
+    return transport.send(request, task);
 }
 /** All keys of a list. Each page has its own timeout. */
 export async function* list(scope, prefix, options) {
@@ -61,12 +63,17 @@ export async function* list(scope, prefix, options) {
         cursor = next;
     } while (cursor !== null);
 }
+/** The number of keys of a list. */
+export async function count(scope, prefix, options) {
+    checkOptions("count", options, TAKEN.count);
+    return addUp(scope.transport, (cursor) => ask(scope, prefix, { ...options, cursor }, { count: "true" }));
+}
 /** All keys of a list, without their values. */
 export async function* keys(scope, prefix, options) {
     checkOptions("keys", options, TAKEN.keys);
     let cursor = null;
     do {
-        const sent = await ask(scope, prefix, { ...options, limit: MOST_KEYS, cursor }, {});
+        const sent = parseJson(await ask(scope, prefix, { ...options, limit: MOST_KEYS, cursor }, {}));
         yield* sent.keys.map(keyOf);
         cursor = sent.next;
     } while (cursor !== null);

@@ -100,6 +100,7 @@ export declare const TAKEN: {
     readonly increment: readonly [...string[], "ifExists"];
     readonly list: string[];
     readonly keys: string[];
+    readonly count: string[];
     readonly page: readonly [...string[], "limit", "cursor"];
     readonly find: string[];
     readonly findPage: readonly [...string[], "limit", "cursor"];

@@ -17,6 +17,7 @@ export const TAKEN = {
     increment: [...WRITE, "ifExists"],
     list: LIST,
     keys: LIST,
+    count: LIST,
     page: [...LIST, "limit", "cursor"],
     find: FIND,
     findPage: [...FIND, "limit", "cursor"],

@@ -7,6 +7,8 @@ export interface IndexDefinition {
     readonly fields: readonly string[];
     /** No two keys may have the same values in these fields. Only in an exact bucket. If left out, it stays as it is. */
     readonly unique?: boolean;
+    /** Only keys with this prefix are indexed. If left out, it stays as it is; `null` or `""` removes it. */
+    readonly prefix?: string | null | undefined;
 }
 /** `failed`: a unique index has found two keys with the same values, and enforces nothing. */
 export type IndexState = "ready" | "building" | "failed";

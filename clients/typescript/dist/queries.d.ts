@@ -14,3 +14,7 @@ export declare function findPage<T extends V, V>(scope: Scope<T, V>, query: Quer
 export declare function find<T extends V, V>(scope: Scope<T, V>, query: Query<FindOptions>): AsyncGenerator<Entry<T>, void, undefined>;
 /** All keys of a query, without their values. */
 export declare function findKeys<T, V>(scope: Scope<T, V>, query: Query<FindOptions>): AsyncGenerator<string, void, undefined>;
+/** The first entry of a query. */
+export declare function findOne<T extends V, V>(scope: Scope<T, V>, query: Query<FindOptions>): Promise<Entry<T> | undefined>;
+/** The number of entries of a query. */
+export declare function findCount<T, V>(scope: Scope<T, V>, query: Query<FindOptions>): Promise<number>;

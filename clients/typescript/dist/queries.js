@@ -1,4 +1,5 @@
 // Queries of an index, page by page.
+import { addUp } from "./counts.js";
 import { checkName, toBytes } from "./keys.js";
 import { MOST_KEYS, pageOf } from "./lists.js";
 import { checkOptions, TAKEN, } from "./options.js";
@@ -6,38 +7,57 @@ import { begin } from "./scope.js";
 import { keyOf, parseJson } from "./seen.js";
 /** One page of a query. */
 export async function findPage(scope, query) {
-    return pageOf(scope, await ask(scope, query, "true"));
+    return pageOf(scope, await ask(scope, query, { values: "true" }));
 }
 /** All entries of a query. Each page has its own time. */
 export async function* find(scope, query) {
     checkOptions("find", query.options, TAKEN.find);
-    for await (const sent of pages(scope, query, "true"))
+    for await (const sent of pages(scope, query, { values: "true" }))
         yield* await pageOf(scope, sent);
 }
 /** All keys of a query, without their values. */
 export async function* findKeys(scope, query) {
     checkOptions("findKeys", query.options, TAKEN.find);
-    for await (const sent of pages(scope, query))
+    for await (const sent of pages(scope, query, {}))
         yield* sent.keys.map(keyOf);
 }
-async function* pages(scope, query, values) {
+/** The first entry of a query. */
+export async function findOne(scope, query) {
+    checkOptions("findOne", query.options, TAKEN.find);
+    for await (const sent of pages(scope, query, { values: "true" }, 1)) {
+        if (sent.keys.length > 0)
+            return (await pageOf(scope, sent)).entries[0];
+    }
+    return undefined;
+}
+/** The number of entries of a query. */
+export async function findCount(scope, query) {
+    checkOptions("findCount", query.options, TAKEN.find);
+    return addUp(scope.transport, (cursor) => send(scope, { ...query, options: { ...query.options, cursor } }, { count: "true" }));
+}
+async function* pages(scope, query, wanted, limit = MOST_KEYS) {
     let cursor = null;
     do {
-        const options = { ...query.options, limit: MOST_KEYS, cursor };
-        const sent = await ask(scope, { ...query, options }, values);
+        const options = { ...query.options, limit, cursor };
+        const sent = await ask(scope, { ...query, options }, wanted);
         yield sent;
         cursor = sent.next;
     } while (cursor !== null);
 }
+async function ask(scope, query, wanted) {
+    const page = parseJson(await send(scope, query, wanted));
+    scope.transport.logHint(page);
+    return page;
+}
 /** Sends no consistency level, because nodes refuse every level here. */
-async function ask(scope, { index, equal, options }, values) {
+async function send(scope, { index, equal, options }, { values, count }) {
     const { kind, transport } = scope;
     checkName("an index", index);
     const task = begin(scope, "findPage", `find in ${index} of ${kind.bucket}`, options);
     const { start, end, prefix } = options;
     const request = {
         method: "GET",
-        work: "list",
+        work: count ? undefined : "list",
         path: `/v1/index/${kind.bucket}/${index}`,
         parameters: {
             equal: equalJson(equal),
@@ -47,13 +67,12 @@ async function ask(scope, { index, equal, options }, values) {
             reverse: options.reverse ? "true" : undefined,
             limit: options.limit?.toString(),
             values,
+            count,
             cursor: options.cursor ?? undefined,
             timeout: true,
         },
     };
-    const page = parseJson(await transport.send(request, task));
-    transport.logHint(page);
-    return page;
+    return transport.send(request, task);
 }
 function equalJson(equal) {
     if (!Array.isArray(equal)) {

@@ -16,7 +16,7 @@ export interface Request {
     /** Identifies a write across retries. Reads have no id, because a custom header causes a CORS preflight. */
     readonly id?: string;
     /** Absent if the request's time says nothing about a node. */
-    readonly work?: Work;
+    readonly work?: Work | undefined;
     /** Returns the `Starling-Sender` of an edit. It is called for each try, once that try has a connection. */
     readonly sender?: () => string;
     /** Set if the request is not idempotent. It is not retried once a node may have received it. */

@@ -1,5 +1,5 @@
 // Sends requests as `core` decides: to which node, for how long, and whether again.
-import { isAboutStoredData, isSuccess, judge, judgeError, NOT_UNIQUE, retryAfterMs, } from "./core/answer.js";
+import { failedField, isAboutStoredData, isSuccess, judge, judgeError, NOT_UNIQUE, retryAfterMs, } from "./core/answer.js";
 import { Connections } from "./core/connections.js";
 import { Node, Nodes } from "./core/nodes.js";
 import { Tries } from "./core/tries.js";
@@ -279,7 +279,7 @@ export class Transport {
             throw new NotUnique(message, verdict.index, failure);
         if (verdict.kind !== "conflict")
             throw new Refused(message, failure);
-        throw new Conflict(message, failure, request.changedKeys?.(answer));
+        throw new Conflict(message, failure, request.changedKeys?.(answer), failedField(answer));
     }
     /**
      * Whether a response proves that no try of a write was applied, and that none will be. Only an exact bucket gives that

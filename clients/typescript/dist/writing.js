@@ -1,6 +1,6 @@
 // Writes of one key.
 import { headersOf } from "./attributes.js";
-import { describeForeign, isMissing } from "./core/answer.js";
+import { describeForeign, failedField, isMissing } from "./core/answer.js";
 import { existing } from "./entry.js";
 import { Conflict, Refused } from "./errors.js";
 import { keyPath, keyText } from "./keys.js";
@@ -63,9 +63,14 @@ export function needsValue(condition) {
 export function conflictTextOf(condition, bounded = []) {
     if (!needsValue(condition))
         return undefined;
-    return ({ headers }) => bounded.length > 0 && headers.get("ETag")
-        ? `${bounded.join(" or ")} would be outside at_least or at_most`
-        : "the key has no value";
+    return (answer) => {
+        // The node's own text explains a failed field.
+        if (failedField(answer) !== undefined)
+            return undefined;
+        return bounded.length > 0 && answer.headers.get("ETag")
+            ? `${bounded.join(" or ")} would be outside at_least or at_most`
+            : "the key has no value";
+    };
 }
 /** Converts `replaces` or `ifExists` to a condition. */
 export function conditionOf(key, options) {

@@ -77,7 +77,7 @@ export class Atomic<T extends V, V = T> {
     return this.add("DELETE", key, { condition: conditionOf(key, options) });
   }
 
-  /** Edits a JSON object. The batch fails if a bound fails. The entry has `counters`, and no value. */
+  /** Edits a JSON object. The batch fails if `expect` or a bound fails. The entry has `counters`, and no value. */
   edit(
     key: Key,
     edit: Edit,
@@ -148,6 +148,7 @@ export class Atomic<T extends V, V = T> {
     if (results.length !== planned.length) {
       throw fromNoNode(`${results.length} results for ${planned.length} operations`);
     }
+    for (const result of results) transport.logHint(result);
     const seen = await allUnpacked(
       planned.map(({ key }, at) => fromListed(results[at] ?? {}, key)),
     );
@@ -160,7 +161,9 @@ export class Atomic<T extends V, V = T> {
   }
 
   private entry({ stored, attributes, edit }: Planned, seen: Seen): Entry<V, T> {
-    if (edit) return edited(seen);
+    // An edit with only `expect` creates no value, and a key without a value has no ETag.
+    const isMissing = edit?.hasExpect && seen.etag === undefined;
+    if (edit && !isMissing) return edited(seen);
     return read(
       this.scope.kind,
       stored === undefined ? seen : { ...seen, attributes, values: [{ bytes: bytesOf(stored) }] },

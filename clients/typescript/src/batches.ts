@@ -32,6 +32,7 @@ export interface Result {
   readonly status: number;
   readonly code?: string;
   readonly detail?: string;
+  readonly hint?: string;
   readonly index?: string;
   readonly maybe_applied?: boolean;
   readonly retry_after?: number;

@@ -10,7 +10,7 @@ import { type Counters, type Edit, sendEdit } from "./edits.js";
 import { type Entry, read } from "./entry.js";
 import { Conflict } from "./errors.js";
 import { type Key, nameOf } from "./keys.js";
-import { keys, list, type Page, page } from "./lists.js";
+import { count, keys, list, type Page, page } from "./lists.js";
 import { check, run } from "./many.js";
 import { deletes, type Each, found, gets, puts } from "./operations.js";
 import {
@@ -36,7 +36,7 @@ import {
   type WriteOptions,
 } from "./options.js";
 import { configure, type Properties } from "./properties.js";
-import { find, findKeys, findPage } from "./queries.js";
+import { find, findCount, findKeys, findOne, findPage } from "./queries.js";
 import { get } from "./reading.js";
 import { begin, encode, type Scope } from "./scope.js";
 import { touch } from "./touch.js";
@@ -107,8 +107,8 @@ export class Bucket<T extends V, V = T> {
 
   /**
    * Changes parts of a JSON object without reading it, and returns the incremented numbers by their paths. The bucket
-   * needs the property `documents` or `exact`. Throws a `Conflict` if a bound fails, or if the key has changed since the
-   * entry in `replaces`.
+   * needs the property `documents` or `exact`. Throws a `Conflict` if `expect` or a bound fails, or if the key has changed
+   * since the entry in `replaces`.
    */
   async edit(key: Key, edit: Edit, options: EditOptions = {}): Promise<Counters> {
     return sendEdit(this.scope, this.begin("edit", key, options), { key, edit, options });
@@ -139,6 +139,11 @@ export class Bucket<T extends V, V = T> {
     return page(this.scope, prefix, options);
   }
 
+  /** Counts the keys of `list`, without transferring them. Each page has its own timeout. */
+  count(prefix: Key = "", options: ListOptions = {}): Promise<number> {
+    return count(this.scope, prefix, options);
+  }
+
   /**
    * The entries that match in an index: `find("by-status", ["paid"], { start: "2026-12" })`. `equal` has the values of the
    * first fields. Entries are sorted by the fields, and a key comes once for each match.
@@ -167,6 +172,24 @@ export class Bucket<T extends V, V = T> {
     options: FindPageOptions = {},
   ): Promise<Page<T>> {
     return findPage(this.scope, { index, equal, options });
+  }
+
+  /** The first entry of `find`, or `undefined` if nothing matches. */
+  findOne(
+    index: string,
+    equal: readonly Scalar[] = [],
+    options: FindOptions = {},
+  ): Promise<Entry<T> | undefined> {
+    return findOne(this.scope, { index, equal, options });
+  }
+
+  /** Counts the entries of `find`, without transferring them. Each page has its own timeout. */
+  findCount(
+    index: string,
+    equal: readonly Scalar[] = [],
+    options: FindOptions = {},
+  ): Promise<number> {
+    return findCount(this.scope, { index, equal, options });
   }
 
   /** Stores many values, up to 1,000 a request. Throws `SomeFailed` if some could not be stored. */

@@ -24,6 +24,8 @@ export interface Edit {
   readonly set?: ByPath<unknown> | undefined;
   /** Removes fields. */
   readonly delete?: readonly string[] | undefined;
+  /** In an exact bucket: the edit fails with a `Conflict` unless the fields have these values before it. `null` also matches a missing field. */
+  readonly expect?: ByPath<unknown> | undefined;
   /** In an exact bucket: the edit fails with a `Conflict` if a number of the result is less. */
   readonly at_least?: ByPath<number | undefined> | undefined;
   /** In an exact bucket: the edit fails with a `Conflict` if a number of the result is greater. */
@@ -37,9 +39,10 @@ export type Counters = ByPath<number>;
 export interface EncodedEdit {
   readonly json: string;
   readonly incremented: readonly string[];
+  readonly hasExpect: boolean;
 }
 
-const OPERATIONS = ["increment", "add", "remove", "set", "delete", "at_least", "at_most"];
+const OPERATIONS = ["increment", "add", "remove", "set", "delete", "expect", "at_least", "at_most"];
 
 /** Encodes an edit. Throws a `TypeError` for a wrong one. */
 export function encodeEdit(edit: Edit): EncodedEdit {
@@ -56,7 +59,17 @@ export function encodeEdit(edit: Edit): EncodedEdit {
       throw new TypeError(`the increment of ${path} must be a safe integer, not ${String(amount)}`);
     }
   }
-  return { json: writeJson(edit), incremented: amounts.map(([path]) => path) };
+  for (const [path, expected] of Object.entries(edit.expect ?? {})) {
+    // JSON would leave the path out, and the edit would lose its condition.
+    if (expected === undefined) {
+      throw new TypeError(`expect has undefined for ${path}: use null for a missing field`);
+    }
+  }
+  return {
+    json: writeJson(edit),
+    incremented: amounts.map(([path]) => path),
+    hasExpect: Boolean(edit.expect),
+  };
 }
 
 /** Reads the counters of a response. Returns `undefined` if the response can't come from a node. */
@@ -114,18 +127,20 @@ export async function sendEdit<T, V>(
     if ((error instanceof Conflict || error instanceof Refused) && !error.maybeApplied) release();
     throw error;
   });
-  const counters = countersOf(answer, edit);
-  if (counters === undefined) {
+  const response = responseOf(answer);
+  const counters = countersIn(response, edit);
+  if (!response || counters === undefined) {
     const failure = { status: answer.status, requestId: id, maybeApplied: true };
     throw new Refused(`${task.label}: ${describeForeign(answer)}`, failure);
   }
   release();
+  transport.logHint(response);
   return counters;
 }
 
-function countersOf(answer: Answer, edit: EncodedEdit): Counters | undefined {
+function responseOf(answer: Answer): { readonly hint?: string } | undefined {
   try {
-    return answer.status === 200 ? countersIn(parseJson(answer), edit) : undefined;
+    return answer.status === 200 ? parseJson(answer) : undefined;
   } catch {
     return undefined;
   }

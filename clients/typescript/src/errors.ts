@@ -36,15 +36,23 @@ export class StarlingError extends Error {
   }
 }
 
-/** The key has changed meanwhile, `create` found a value, or `ifExists` found none. */
+/** The key has changed meanwhile, `create` found a value, `ifExists` found none, or an edit's `expect` or bound has failed. */
 export class Conflict extends StarlingError {
   override name = "Conflict";
   /** After an atomic batch: the keys whose conditions have failed. */
   readonly keys: readonly string[];
+  /** The path of the `expect` or the bound that has failed. In an atomic batch, the first one. */
+  readonly field: string | undefined;
 
-  constructor(message: string, failure: Failure = {}, keys: readonly string[] = []) {
+  constructor(
+    message: string,
+    failure: Failure = {},
+    keys: readonly string[] = [],
+    field?: string,
+  ) {
     super(message, failure);
     this.keys = keys;
+    this.field = field;
   }
 }
 

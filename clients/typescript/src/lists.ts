@@ -1,6 +1,8 @@
 // Lists of a bucket's keys, page by page.
 
 import { readProperties } from "./builds.js";
+import type { Answer } from "./core/answer.js";
+import { addUp } from "./counts.js";
 import { type Entry, read } from "./entry.js";
 import { type Key, toBytes } from "./keys.js";
 import { checkOptions, freshness, type ListOptions, type PageOptions, TAKEN } from "./options.js";
@@ -24,13 +26,19 @@ export interface SentPage {
   readonly next: string | null;
 }
 
+/** The parameters that select a page's content. Without them, a page has only keys. */
+export interface Wanted {
+  readonly values?: "true";
+  readonly count?: "true";
+}
+
 /** One page of a list. */
 export async function page<T extends V, V>(
   scope: Scope<T, V>,
   prefix: Key,
   options: PageOptions,
 ): Promise<Page<T>> {
-  return pageOf(scope, await ask(scope, prefix, options, { values: "true" }));
+  return pageOf(scope, parseJson(await ask(scope, prefix, options, { values: "true" })));
 }
 
 /** Reads the values of a page. */
@@ -48,15 +56,15 @@ async function ask<T, V>(
   scope: Scope<T, V>,
   prefix: Key,
   options: PageOptions,
-  { values }: { readonly values?: "true" },
-): Promise<SentPage> {
+  { values, count }: Wanted,
+): Promise<Answer> {
   const { kind, defaults, transport, session } = scope;
   const task = begin(scope, "page", `list ${kind.bucket}`, options);
   const bytes = (key: Key | undefined) => (key === undefined ? undefined : toBytes(key));
   const beginning = toBytes(prefix);
   const request = {
     method: "GET",
-    work: "list" as const,
+    work: count ? undefined : ("list" as const),
     path: `/v1/keys/${kind.bucket}`,
     parameters: {
       prefix: beginning.length > 0 ? beginning : undefined,
@@ -65,6 +73,7 @@ async function ask<T, V>(
       reverse: options.reverse ? "true" : undefined,
       limit: options.limit?.toString(),
       values,
+      count,
       cursor: options.cursor ?? undefined,
       ...freshness(options, defaults),
       timeout: true,
@@ -75,9 +84,9 @@ async function ask<T, V>(
     session &&
     (session.tokens.ofBucket(kind.bucket) || (await readProperties(scope, task)).exact)
   ) {
-    return parseJson<SentPage>(await session.sendList(kind.bucket, request, task));
+    return session.sendList(kind.bucket, request, task);
   }
-  return parseJson<SentPage>(await transport.send(request, task));
+  return transport.send(request, task);
 }
 
 /** All keys of a list. Each page has its own timeout. */
@@ -100,6 +109,18 @@ export async function* list<T extends V, V>(
   } while (cursor !== null);
 }
 
+/** The number of keys of a list. */
+export async function count<T, V>(
+  scope: Scope<T, V>,
+  prefix: Key,
+  options: ListOptions,
+): Promise<number> {
+  checkOptions("count", options, TAKEN.count);
+  return addUp(scope.transport, (cursor) =>
+    ask(scope, prefix, { ...options, cursor }, { count: "true" }),
+  );
+}
+
 /** All keys of a list, without their values. */
 export async function* keys<T, V>(
   scope: Scope<T, V>,
@@ -109,7 +130,9 @@ export async function* keys<T, V>(
   checkOptions("keys", options, TAKEN.keys);
   let cursor: string | null = null;
   do {
-    const sent: SentPage = await ask(scope, prefix, { ...options, limit: MOST_KEYS, cursor }, {});
+    const sent: SentPage = parseJson(
+      await ask(scope, prefix, { ...options, limit: MOST_KEYS, cursor }, {}),
+    );
     yield* sent.keys.map(keyOf);
     cursor = sent.next;
   } while (cursor !== null);

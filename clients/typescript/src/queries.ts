@@ -1,8 +1,10 @@
 // Queries of an index, page by page.
 
+import type { Answer } from "./core/answer.js";
+import { addUp } from "./counts.js";
 import type { Entry } from "./entry.js";
 import { checkName, toBytes } from "./keys.js";
-import { MOST_KEYS, type Page, pageOf, type SentPage } from "./lists.js";
+import { MOST_KEYS, type Page, pageOf, type SentPage, type Wanted } from "./lists.js";
 import {
   checkOptions,
   type FindOptions,
@@ -25,7 +27,7 @@ export async function findPage<T extends V, V>(
   scope: Scope<T, V>,
   query: Query<FindPageOptions>,
 ): Promise<Page<T>> {
-  return pageOf(scope, await ask(scope, query, "true"));
+  return pageOf(scope, await ask(scope, query, { values: "true" }));
 }
 
 /** All entries of a query. Each page has its own time. */
@@ -34,7 +36,8 @@ export async function* find<T extends V, V>(
   query: Query<FindOptions>,
 ): AsyncGenerator<Entry<T>, void, undefined> {
   checkOptions("find", query.options, TAKEN.find);
-  for await (const sent of pages(scope, query, "true")) yield* await pageOf(scope, sent);
+  for await (const sent of pages(scope, query, { values: "true" }))
+    yield* await pageOf(scope, sent);
 }
 
 /** All keys of a query, without their values. */
@@ -43,36 +46,70 @@ export async function* findKeys<T, V>(
   query: Query<FindOptions>,
 ): AsyncGenerator<string, void, undefined> {
   checkOptions("findKeys", query.options, TAKEN.find);
-  for await (const sent of pages(scope, query)) yield* sent.keys.map(keyOf);
+  for await (const sent of pages(scope, query, {})) yield* sent.keys.map(keyOf);
+}
+
+/** The first entry of a query. */
+export async function findOne<T extends V, V>(
+  scope: Scope<T, V>,
+  query: Query<FindOptions>,
+): Promise<Entry<T> | undefined> {
+  checkOptions("findOne", query.options, TAKEN.find);
+  for await (const sent of pages(scope, query, { values: "true" }, 1)) {
+    if (sent.keys.length > 0) return (await pageOf(scope, sent)).entries[0];
+  }
+  return undefined;
+}
+
+/** The number of entries of a query. */
+export async function findCount<T, V>(
+  scope: Scope<T, V>,
+  query: Query<FindOptions>,
+): Promise<number> {
+  checkOptions("findCount", query.options, TAKEN.find);
+  return addUp(scope.transport, (cursor) =>
+    send(scope, { ...query, options: { ...query.options, cursor } }, { count: "true" }),
+  );
 }
 
 async function* pages<T, V>(
   scope: Scope<T, V>,
   query: Query<FindOptions>,
-  values?: "true",
+  wanted: Wanted,
+  limit = MOST_KEYS,
 ): AsyncGenerator<SentPage, void, undefined> {
   let cursor: string | null = null;
   do {
-    const options = { ...query.options, limit: MOST_KEYS, cursor };
-    const sent: SentPage = await ask(scope, { ...query, options }, values);
+    const options = { ...query.options, limit, cursor };
+    const sent: SentPage = await ask(scope, { ...query, options }, wanted);
     yield sent;
     cursor = sent.next;
   } while (cursor !== null);
 }
 
-/** Sends no consistency level, because nodes refuse every level here. */
 async function ask<T, V>(
   scope: Scope<T, V>,
-  { index, equal, options }: Query<FindPageOptions>,
-  values?: "true",
+  query: Query<FindPageOptions>,
+  wanted: Wanted,
 ): Promise<SentPage> {
+  const page = parseJson<SentPage & { hint?: string }>(await send(scope, query, wanted));
+  scope.transport.logHint(page);
+  return page;
+}
+
+/** Sends no consistency level, because nodes refuse every level here. */
+async function send<T, V>(
+  scope: Scope<T, V>,
+  { index, equal, options }: Query<FindPageOptions>,
+  { values, count }: Wanted,
+): Promise<Answer> {
   const { kind, transport } = scope;
   checkName("an index", index);
   const task = begin(scope, "findPage", `find in ${index} of ${kind.bucket}`, options);
   const { start, end, prefix } = options;
   const request = {
     method: "GET",
-    work: "list" as const,
+    work: count ? undefined : ("list" as const),
     path: `/v1/index/${kind.bucket}/${index}`,
     parameters: {
       equal: equalJson(equal),
@@ -82,13 +119,12 @@ async function ask<T, V>(
       reverse: options.reverse ? "true" : undefined,
       limit: options.limit?.toString(),
       values,
+      count,
       cursor: options.cursor ?? undefined,
       timeout: true,
     } as const,
   };
-  const page = parseJson<SentPage & { hint?: string }>(await transport.send(request, task));
-  transport.logHint(page);
-  return page;
+  return transport.send(request, task);
 }
 
 function equalJson(equal: readonly Scalar[]): string | undefined {

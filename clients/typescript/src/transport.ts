@@ -2,6 +2,7 @@
 
 import {
   type Answer,
+  failedField,
   isAboutStoredData,
   isSuccess,
   judge,
@@ -61,7 +62,7 @@ export interface Request {
   /** Identifies a write across retries. Reads have no id, because a custom header causes a CORS preflight. */
   readonly id?: string;
   /** Absent if the request's time says nothing about a node. */
-  readonly work?: Work;
+  readonly work?: Work | undefined;
   /** Returns the `Starling-Sender` of an edit. It is called for each try, once that try has a connection. */
   readonly sender?: () => string;
   /** Set if the request is not idempotent. It is not retried once a node may have received it. */
@@ -322,7 +323,7 @@ export class Transport {
     if (isUnknown) throw new MaybeWritten(message, failure);
     if (verdict.kind === "not-unique") throw new NotUnique(message, verdict.index, failure);
     if (verdict.kind !== "conflict") throw new Refused(message, failure);
-    throw new Conflict(message, failure, request.changedKeys?.(answer));
+    throw new Conflict(message, failure, request.changedKeys?.(answer), failedField(answer));
   }
 
   /**

@@ -1,7 +1,7 @@
 // Writes of one key.
 
 import { headersOf, type StoredAttributes } from "./attributes.js";
-import { type Answer, describeForeign, isMissing } from "./core/answer.js";
+import { type Answer, describeForeign, failedField, isMissing } from "./core/answer.js";
 import type { Task } from "./core/task.js";
 import { type Entry, type ExistingEntry, existing } from "./entry.js";
 import { Conflict, Refused } from "./errors.js";
@@ -96,10 +96,13 @@ export function conflictTextOf(
   bounded: readonly string[] = [],
 ): Request["conflictText"] {
   if (!needsValue(condition)) return undefined;
-  return ({ headers }) =>
-    bounded.length > 0 && headers.get("ETag")
+  return (answer) => {
+    // The node's own text explains a failed field.
+    if (failedField(answer) !== undefined) return undefined;
+    return bounded.length > 0 && answer.headers.get("ETag")
       ? `${bounded.join(" or ")} would be outside at_least or at_most`
       : "the key has no value";
+  };
 }
 
 /** Converts `replaces` or `ifExists` to a condition. */

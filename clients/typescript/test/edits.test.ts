@@ -112,3 +112,11 @@ test("the entry of an edit in a batch has counters and no value", async () => {
   assert.deepEqual([edited?.exists, edited?.counters, written?.counters], [true, { "/n": 4 }, {}]);
   assert.throws(() => edited?.value, /TypeError: .*add a get/);
 });
+
+test("an expected value that is undefined is rejected, and nothing is sent", async () => {
+  const fetch = async () => assert.fail("a request was sent");
+  const bucket = new Client("http://127.0.0.1:1", { fetch }).json("b");
+  const edit = { expect: { "/owner": undefined }, set: { "/owner": "ada" } };
+  await assert.rejects(bucket.edit("k", edit), /TypeError: expect has undefined for \/owner/);
+  assert.throws(() => bucket.atomic().edit("k", edit), TypeError);
+});

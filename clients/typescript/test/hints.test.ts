@@ -1,4 +1,4 @@
-// Hints in the responses to queries and to `configure`.
+// Hints in the responses to queries, counts, edits and `configure`.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -18,6 +18,27 @@ test("each client logs each hint once", async (t) => {
   await hinting("b").findPage("by-a", []);
   const logged = warn.mock.calls.flatMap((call) => call.arguments);
   assert.deepEqual(logged, ["starling: a", "starling: b", "starling: b"]);
+});
+
+test("hints of edits, batches and counts are logged once", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const edited = (hint: string) => ({ status: 200, counters: {}, hint });
+  const round = [
+    edited("a"),
+    { results: [edited("b"), edited("c")] },
+    { count: 0, next: null, hint: "d" },
+  ];
+  const bodies = [...round, ...round];
+  const fetch = async () => Response.json(bodies.shift());
+  const bucket = new Client("http://127.0.0.1:1", { fetch }).json("b");
+  const edit = { at_least: { "/n": 0 } };
+  while (bodies.length > 0) {
+    await bucket.edit("k", edit);
+    await bucket.atomic().edit("k", edit).edit("l", edit).commit();
+    await bucket.findCount("by-a");
+  }
+  const logged = warn.mock.calls.flatMap((call) => call.arguments);
+  assert.deepEqual(logged, ["starling: a", "starling: b", "starling: c", "starling: d"]);
 });
 
 test("a client logs at most 100 hints", async (t) => {

@@ -86,6 +86,8 @@ class Atomic {
         if (results.length !== planned.length) {
             throw fromNoNode(`${results.length} results for ${planned.length} operations`);
         }
+        for (const result of results)
+            transport.logHint(result);
         const seen = await (0, packing_js_1.allUnpacked)(planned.map(({ key }, at) => (0, seen_js_1.fromListed)(results[at] ?? {}, key)));
         return planned.map((one, at) => {
             const counters = one.edit ? (0, edits_js_1.countersIn)(results[at], one.edit) : {};
@@ -95,7 +97,8 @@ class Atomic {
         });
     }
     entry({ stored, attributes, edit }, seen) {
-        if (edit)
+        const isMissing = edit?.hasExpect && seen.etag === undefined;
+        if (edit && !isMissing)
             return (0, entry_js_1.edited)(seen);
         return (0, entry_js_1.read)(this.scope.kind, stored === undefined ? seen : { ...seen, attributes, values: [{ bytes: (0, codec_js_1.bytesOf)(stored) }] });
     }

@@ -73,6 +73,9 @@ class Bucket {
     page(prefix = "", options = {}) {
         return (0, lists_js_1.page)(this.scope, prefix, options);
     }
+    count(prefix = "", options = {}) {
+        return (0, lists_js_1.count)(this.scope, prefix, options);
+    }
     find(index, equal = [], options = {}) {
         return (0, queries_js_1.find)(this.scope, { index, equal, options });
     }
@@ -81,6 +84,12 @@ class Bucket {
     }
     findPage(index, equal = [], options = {}) {
         return (0, queries_js_1.findPage)(this.scope, { index, equal, options });
+    }
+    findOne(index, equal = [], options = {}) {
+        return (0, queries_js_1.findOne)(this.scope, { index, equal, options });
+    }
+    findCount(index, equal = [], options = {}) {
+        return (0, queries_js_1.findCount)(this.scope, { index, equal, options });
     }
     async putMany(items, options = {}) {
         const { bucket } = this.scope.kind;

@@ -17,9 +17,10 @@ function hasIndex(current, name, wanted) {
     const index = new Map(Object.entries(current.indexes ?? {})).get(name);
     if (!wanted || !index)
         return wanted === null && !index;
-    const { fields = index.fields, unique = index.unique, ...unknown } = wanted;
+    const { fields = index.fields, unique = index.unique, prefix = index.prefix, ...unknown } = wanted;
     return (JSON.stringify(fields) === JSON.stringify(index.fields) &&
         (unique ?? false) === (index.unique ?? false) &&
+        (prefix ?? "") === (index.prefix ?? "") &&
         Object.keys(unknown).length === 0);
 }
 function indexInState(patch, current, state) {

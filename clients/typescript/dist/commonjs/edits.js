@@ -10,7 +10,7 @@ const scope_js_1 = require("./scope.js");
 const seen_js_1 = require("./seen.js");
 const json_js_1 = require("./values/json.js");
 const writing_js_1 = require("./writing.js");
-const OPERATIONS = ["increment", "add", "remove", "set", "delete", "at_least", "at_most"];
+const OPERATIONS = ["increment", "add", "remove", "set", "delete", "expect", "at_least", "at_most"];
 function encodeEdit(edit) {
     if (!isObject(edit)) {
         throw new TypeError(`an edit is an object such as { increment: { "/n": 1 } }, not ${edit}`);
@@ -25,7 +25,16 @@ function encodeEdit(edit) {
             throw new TypeError(`the increment of ${path} must be a safe integer, not ${String(amount)}`);
         }
     }
-    return { json: (0, json_js_1.writeJson)(edit), incremented: amounts.map(([path]) => path) };
+    for (const [path, expected] of Object.entries(edit.expect ?? {})) {
+        if (expected === undefined) {
+            throw new TypeError(`expect has undefined for ${path}: use null for a missing field`);
+        }
+    }
+    return {
+        json: (0, json_js_1.writeJson)(edit),
+        incremented: amounts.map(([path]) => path),
+        hasExpect: Boolean(edit.expect),
+    };
 }
 function countersIn(response, { incremented }) {
     const counters = response?.counters;
@@ -74,17 +83,19 @@ async function sendEdit(scope, task, what) {
             release();
         throw error;
     });
-    const counters = countersOf(answer, edit);
-    if (counters === undefined) {
+    const response = responseOf(answer);
+    const counters = countersIn(response, edit);
+    if (!response || counters === undefined) {
         const failure = { status: answer.status, requestId: id, maybeApplied: true };
         throw new errors_js_1.Refused(`${task.label}: ${(0, answer_js_1.describeForeign)(answer)}`, failure);
     }
     release();
+    transport.logHint(response);
     return counters;
 }
-function countersOf(answer, edit) {
+function responseOf(answer) {
     try {
-        return answer.status === 200 ? countersIn((0, seen_js_1.parseJson)(answer), edit) : undefined;
+        return answer.status === 200 ? (0, seen_js_1.parseJson)(answer) : undefined;
     }
     catch {
         return undefined;

@@ -19,9 +19,11 @@ exports.StarlingError = StarlingError;
 class Conflict extends StarlingError {
     name = "Conflict";
     keys;
-    constructor(message, failure = {}, keys = []) {
+    field;
+    constructor(message, failure = {}, keys = [], field) {
         super(message, failure);
         this.keys = keys;
+        this.field = field;
     }
 }
 exports.Conflict = Conflict;

@@ -24,6 +24,7 @@ exports.TAKEN = {
     increment: [...WRITE, "ifExists"],
     list: LIST,
     keys: LIST,
+    count: LIST,
     page: [...LIST, "limit", "cursor"],
     find: FIND,
     findPage: [...FIND, "limit", "cursor"],

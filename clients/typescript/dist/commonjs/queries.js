@@ -3,41 +3,61 @@ Object.defineProperty(exports, "__esModule", { value: true });
 exports.findPage = findPage;
 exports.find = find;
 exports.findKeys = findKeys;
+exports.findOne = findOne;
+exports.findCount = findCount;
+const counts_js_1 = require("./counts.js");
 const keys_js_1 = require("./keys.js");
 const lists_js_1 = require("./lists.js");
 const options_js_1 = require("./options.js");
 const scope_js_1 = require("./scope.js");
 const seen_js_1 = require("./seen.js");
 async function findPage(scope, query) {
-    return (0, lists_js_1.pageOf)(scope, await ask(scope, query, "true"));
+    return (0, lists_js_1.pageOf)(scope, await ask(scope, query, { values: "true" }));
 }
 async function* find(scope, query) {
     (0, options_js_1.checkOptions)("find", query.options, options_js_1.TAKEN.find);
-    for await (const sent of pages(scope, query, "true"))
+    for await (const sent of pages(scope, query, { values: "true" }))
         yield* await (0, lists_js_1.pageOf)(scope, sent);
 }
 async function* findKeys(scope, query) {
     (0, options_js_1.checkOptions)("findKeys", query.options, options_js_1.TAKEN.find);
-    for await (const sent of pages(scope, query))
+    for await (const sent of pages(scope, query, {}))
         yield* sent.keys.map(seen_js_1.keyOf);
 }
-async function* pages(scope, query, values) {
+async function findOne(scope, query) {
+    (0, options_js_1.checkOptions)("findOne", query.options, options_js_1.TAKEN.find);
+    for await (const sent of pages(scope, query, { values: "true" }, 1)) {
+        if (sent.keys.length > 0)
+            return (await (0, lists_js_1.pageOf)(scope, sent)).entries[0];
+    }
+    return undefined;
+}
+async function findCount(scope, query) {
+    (0, options_js_1.checkOptions)("findCount", query.options, options_js_1.TAKEN.find);
+    return (0, counts_js_1.addUp)(scope.transport, (cursor) => send(scope, { ...query, options: { ...query.options, cursor } }, { count: "true" }));
+}
+async function* pages(scope, query, wanted, limit = lists_js_1.MOST_KEYS) {
     let cursor = null;
     do {
-        const options = { ...query.options, limit: lists_js_1.MOST_KEYS, cursor };
-        const sent = await ask(scope, { ...query, options }, values);
+        const options = { ...query.options, limit, cursor };
+        const sent = await ask(scope, { ...query, options }, wanted);
         yield sent;
         cursor = sent.next;
     } while (cursor !== null);
 }
-async function ask(scope, { index, equal, options }, values) {
+async function ask(scope, query, wanted) {
+    const page = (0, seen_js_1.parseJson)(await send(scope, query, wanted));
+    scope.transport.logHint(page);
+    return page;
+}
+async function send(scope, { index, equal, options }, { values, count }) {
     const { kind, transport } = scope;
     (0, keys_js_1.checkName)("an index", index);
     const task = (0, scope_js_1.begin)(scope, "findPage", `find in ${index} of ${kind.bucket}`, options);
     const { start, end, prefix } = options;
     const request = {
         method: "GET",
-        work: "list",
+        work: count ? undefined : "list",
         path: `/v1/index/${kind.bucket}/${index}`,
         parameters: {
             equal: equalJson(equal),
@@ -47,13 +67,12 @@ async function ask(scope, { index, equal, options }, values) {
             reverse: options.reverse ? "true" : undefined,
             limit: options.limit?.toString(),
             values,
+            count,
             cursor: options.cursor ?? undefined,
             timeout: true,
         },
     };
-    const page = (0, seen_js_1.parseJson)(await transport.send(request, task));
-    transport.logHint(page);
-    return page;
+    return transport.send(request, task);
 }
 function equalJson(equal) {
     if (!Array.isArray(equal)) {

@@ -251,7 +251,7 @@ class Transport {
             throw new errors_js_1.NotUnique(message, verdict.index, failure);
         if (verdict.kind !== "conflict")
             throw new errors_js_1.Refused(message, failure);
-        throw new errors_js_1.Conflict(message, failure, request.changedKeys?.(answer));
+        throw new errors_js_1.Conflict(message, failure, request.changedKeys?.(answer), (0, answer_js_1.failedField)(answer));
     }
     async endsDoubt(answer, { request, task }) {
         const code = answer.headers.get("Starling-Error") ?? "";

@@ -65,9 +65,13 @@ function needsValue(condition) {
 function conflictTextOf(condition, bounded = []) {
     if (!needsValue(condition))
         return undefined;
-    return ({ headers }) => bounded.length > 0 && headers.get("ETag")
-        ? `${bounded.join(" or ")} would be outside at_least or at_most`
-        : "the key has no value";
+    return (answer) => {
+        if ((0, answer_js_1.failedField)(answer) !== undefined)
+            return undefined;
+        return bounded.length > 0 && answer.headers.get("ETag")
+            ? `${bounded.join(" or ")} would be outside at_least or at_most`
+            : "the key has no value";
+    };
 }
 function conditionOf(key, options) {
     if (!("replaces" in options))

@@ -12,6 +12,7 @@ export interface Answer {
 export interface Problem {
     readonly code?: string;
     readonly detail?: string;
+    readonly field?: string;
     readonly index?: string;
     readonly maybe_applied?: boolean;
     readonly request_id?: string;
@@ -58,6 +59,8 @@ export declare function judgeError(answer: Answer): Exclude<Verdict, {
 export declare function isMissing({ status, headers }: Answer): boolean;
 /** Whether stored data kept a write from being applied. Programs act on that, or write again. */
 export declare function isAboutStoredData(answer: Answer): boolean;
+/** The path of the `expect` or the bound that a 412 names. */
+export declare function failedField(answer: Answer): string | undefined;
 /** Parses `Retry-After`, if it is a number of seconds. */
 export declare function retryAfterMs({ headers }: Answer): number | undefined;
 /** Describes a response that does not come from Starling's API. */

@@ -58,6 +58,10 @@ export function isAboutStoredData(answer) {
     const code = answer.headers.get("Starling-Error");
     return answer.status === 412 || isMissing(answer) || code === NOT_UNIQUE || code === HAS_SIBLINGS;
 }
+/** The path of the `expect` or the bound that a 412 names. */
+export function failedField(answer) {
+    return problemOf(answer)?.field;
+}
 /** Parses `Retry-After`, if it is a number of seconds. */
 export function retryAfterMs({ headers }) {
     const text = headers.get("Retry-After")?.trim() ?? "";

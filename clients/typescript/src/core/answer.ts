@@ -16,6 +16,7 @@ export interface Answer {
 export interface Problem {
   readonly code?: string;
   readonly detail?: string;
+  readonly field?: string;
   readonly index?: string;
   readonly maybe_applied?: boolean;
   readonly request_id?: string;
@@ -109,6 +110,11 @@ export function isMissing({ status, headers }: Answer): boolean {
 export function isAboutStoredData(answer: Answer): boolean {
   const code = answer.headers.get("Starling-Error");
   return answer.status === 412 || isMissing(answer) || code === NOT_UNIQUE || code === HAS_SIBLINGS;
+}
+
+/** The path of the `expect` or the bound that a 412 names. */
+export function failedField(answer: Answer): string | undefined {
+  return problemOf(answer)?.field;
 }
 
 /** Parses `Retry-After`, if it is a number of seconds. */

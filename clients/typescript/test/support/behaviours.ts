@@ -272,9 +272,12 @@ export class Play {
       list: () => collect(bucket.list(step.prefix, options)),
       keys: () => collect(bucket.keys(step.prefix, options)),
       page: () => bucket.page(step.prefix, { ...options, limit: step.limit, cursor: step.cursor }),
+      count: () => bucket.count(step.prefix, options),
       find: () => collect(bucket.find(...queryOf(step))),
       find_keys: () => collect(bucket.findKeys(...queryOf(step))),
       find_page: () => bucket.findPage(...queryOf(step)),
+      find_one: () => bucket.findOne(...queryOf(step)),
+      find_count: () => bucket.findCount(...queryOf(step)),
       wait: () =>
         bucket.wait(this.entries.get(step.entry ?? "") as never, `${step.seconds ?? 0}s`, options),
       token: async () => bucket.token(key),
@@ -356,6 +359,7 @@ function viewOfError(error: unknown): Record<string, unknown> {
     request_id: error.requestId,
     keys:
       error instanceof SomeFailed || error instanceof Conflict ? [...error.keys].sort() : undefined,
+    field: error instanceof Conflict ? error.field : undefined,
     index: error instanceof NotUnique ? error.index : undefined,
     errors:
       error instanceof SomeFailed

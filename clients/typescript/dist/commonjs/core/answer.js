@@ -7,6 +7,7 @@ exports.judge = judge;
 exports.judgeError = judgeError;
 exports.isMissing = isMissing;
 exports.isAboutStoredData = isAboutStoredData;
+exports.failedField = failedField;
 exports.retryAfterMs = retryAfterMs;
 exports.describeForeign = describeForeign;
 exports.NOT_UNIQUE = "not-unique";
@@ -59,6 +60,9 @@ function isMissing({ status, headers }) {
 function isAboutStoredData(answer) {
     const code = answer.headers.get("Starling-Error");
     return answer.status === 412 || isMissing(answer) || code === exports.NOT_UNIQUE || code === exports.HAS_SIBLINGS;
+}
+function failedField(answer) {
+    return problemOf(answer)?.field;
 }
 function retryAfterMs({ headers }) {
     const text = headers.get("Retry-After")?.trim() ?? "";
