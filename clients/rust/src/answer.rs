@@ -37,6 +37,7 @@ pub struct Answer {
 pub(crate) struct Problem {
     pub(crate) code: Option<String>,
     pub(crate) detail: Option<String>,
+    pub(crate) field: Option<String>,
     pub(crate) index: Option<String>,
     pub(crate) request_id: Option<String>,
     pub(crate) maybe_applied: Option<bool>,

@@ -12,9 +12,9 @@ use crate::options::{call_options, ttl_option};
 use crate::session::{ClientSession, KeyName};
 use crate::values::Values;
 use crate::{
-    Atomic, Changes, Clear, Delete, DropBucket, Edit, Entry, Error, Find, FindKeys, FindPage,
-    Format, Get, GetMany, Increment, Key, Keys, List, PageOf, Put, Request, Touch, Ttl, Update,
-    Wait, WriteMany,
+    Atomic, Changes, Clear, Count, Delete, DropBucket, Edit, Entry, Error, Find, FindCount,
+    FindKeys, FindOne, FindPage, Format, Get, GetMany, Increment, Key, Keys, List, PageOf, Put,
+    Request, Touch, Ttl, Update, Wait, WriteMany,
 };
 
 /// The minimum timeout of `configure` and `drop`, which need the agreement of all nodes.
@@ -75,7 +75,8 @@ impl<F: Format> Bucket<F> {
     /// Edits fields of a JSON value on the server, and returns the incremented numbers. The bucket must hold documents,
     /// or be exact. An edit is an object such as `json!({"increment": {"/visits": 1}, "add": {"/tags": ["new"]}})`.
     ///
-    /// Fails with [`Error::Conflict`] if a number would end up outside the edit's `at_least` or `at_most` bound.
+    /// Fails with [`Error::Conflict`] if a number would end up outside the edit's `at_least` or `at_most` bound, or if a
+    /// field lacks the value that the edit's `expect` gives for it. [`Error::field`] names that field.
     pub fn edit(&self, key: impl Into<Key>, edit: &impl Serialize) -> Edit {
         Edit::new(self.scope.clone(), key.into(), edit)
     }
@@ -188,6 +189,11 @@ impl<F: Format> Bucket<F> {
         PageOf::new(self.scope.clone(), self.values.clone(), prefix.into())
     }
 
+    /// Counts the keys of [`Bucket::list`], without transferring them.
+    pub fn count(&self, prefix: impl Into<Key>) -> Count<F> {
+        Count::new(self.page(prefix))
+    }
+
     /// Queries an index: `orders.find("by-status").equal("paid").start("2026-12")`. Call [`Find::next`] for each entry.
     /// Entries are sorted by the index's fields. A key that matches several times is returned once per match.
     pub fn find(&self, index: &str) -> Find<F> {
@@ -202,6 +208,16 @@ impl<F: Format> Bucket<F> {
     /// Reads one page of [`Bucket::find`]. [`Page::next`](crate::Page::next) is the cursor of the next page.
     pub fn find_page(&self, index: &str) -> FindPage<F> {
         FindPage::new(self.page(""), index)
+    }
+
+    /// Reads the first entry of [`Bucket::find`]. Returns `None` if nothing matches.
+    pub fn find_one(&self, index: &str) -> FindOne<F> {
+        FindOne::new(self.find_page(index))
+    }
+
+    /// Counts the entries of [`Bucket::find`], without transferring them.
+    pub fn find_count(&self, index: &str) -> FindCount<F> {
+        FindCount::new(self.find_page(index))
     }
 
     /// Returns this session's token for a key, to pass to [`resume`](Self::resume) in another session. Returns `"new"`

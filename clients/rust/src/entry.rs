@@ -160,6 +160,7 @@ pub(crate) struct Listed {
     pub(crate) status: u16,
     pub(crate) code: Option<String>,
     pub(crate) detail: Option<String>,
+    pub(crate) hint: Option<String>,
     pub(crate) index: Option<String>,
     pub(crate) maybe_applied: Option<bool>,
     /// In seconds.
@@ -224,10 +225,16 @@ impl Listed {
     }
 
     /// Returns the entry of an edited key, or `None` if this is not the result of an edit.
-    pub(crate) fn into_edited<V>(self, key: Key) -> Option<Entry<Option<V>>> {
+    pub(crate) fn into_edited<V>(self, key: Key, edit: &[u8]) -> Option<Entry<Option<V>>> {
         self.counters.as_ref()?;
-        Some(Entry { exists: true, ..self.into_entry(key).with(None) })
+        // An edit with only `expect` creates no value, and a key without a value has no ETag.
+        let is_missing = self.etag.is_none() && has_expect(edit);
+        Some(Entry { exists: !is_missing, ..self.into_entry(key).with(None) })
     }
+}
+
+fn has_expect(edit: &[u8]) -> bool {
+    serde_json::from_slice::<serde_json::Value>(edit).is_ok_and(|edit| !edit["expect"].is_null())
 }
 
 /// Nodes store the text of these headers as UTF-8.

@@ -79,7 +79,13 @@ impl Error {
     /// After an atomic batch that failed with [`Error::Conflict`]: the keys whose conditions have failed.
     #[must_use]
     pub fn changed_keys(&self) -> &[Key] {
-        self.failure().map_or(&[], |failure| &failure.changed_keys)
+        self.failure().map_or(&[], |failure| &failure.conditions.changed_keys)
+    }
+
+    /// After [`Error::Conflict`]: the path of the `expect` or the bound that has failed. In an atomic batch, the first one.
+    #[must_use]
+    pub fn field(&self) -> Option<&str> {
+        self.failure()?.conditions.field.as_deref()
     }
 
     fn failure(&self) -> Option<&Failure> {
@@ -125,7 +131,14 @@ pub struct Failure {
     pub(crate) answer: Option<Arc<Answer>>,
     /// Behind a pointer, so that every `Result` stays small.
     pub(crate) silent: Arc<BTreeMap<String, Silence>>,
-    pub(crate) changed_keys: Box<[Key]>,
+    pub(crate) conditions: Box<FailedConditions>,
+}
+
+/// The details of an [`Error::Conflict`]. Empty for other errors.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FailedConditions {
+    pub(crate) changed_keys: Vec<Key>,
+    pub(crate) field: Option<String>,
 }
 
 impl fmt::Display for Failure {

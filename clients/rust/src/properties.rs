@@ -81,6 +81,8 @@ fn is_same_index(wanted: &Value, current: &Value) -> bool {
     };
     named.iter().all(|(name, value)| match (name.as_str(), value) {
         ("unique", Value::Null | Value::Bool(false)) => current[name] != true,
+        ("prefix", Value::Null) => current[name].is_null() || current[name] == "",
+        ("prefix", Value::String(prefix)) => current[name].as_str().unwrap_or_default() == prefix,
         _ => current.get(name) == Some(value),
     })
 }

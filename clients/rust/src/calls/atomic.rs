@@ -58,8 +58,8 @@ impl<F: Format> Atomic<F> {
         self.put(key, value).amend(|put| Condition::IfAbsent.put_into(&mut put.condition))
     }
 
-    /// Edits a JSON value, as [`Bucket::edit`](crate::Bucket::edit) does. The batch fails if the result is outside the edit's
-    /// bounds. The entry has the [`counters`](Entry::counters), and no value.
+    /// Edits a JSON value, as [`Bucket::edit`](crate::Bucket::edit) does. The batch fails if the edit's `expect` or a
+    /// bound fails. The entry has the [`counters`](Entry::counters), and no value.
     pub fn edit(self, key: impl Into<Key>, edit: &impl Serialize) -> Self {
         let ttl = self.scope.options.ttl;
         self.add(Action::Edit, key.into()).amend(|last| {
@@ -174,11 +174,14 @@ impl<F: Format> Atomic<F> {
         if let Some(turn) = turn {
             turn.finish(results.iter().map(|result| result.session.as_deref()));
         }
+        for result in &results {
+            self.scope.sender.hints.log_once(result.hint.as_deref());
+        }
         let read = |(one, result): (Planned, Listed)| {
-            if one.action == Action::Edit {
+            if let Some(edit) = &one.edit {
                 let no_counters =
                     || unreadable("an edit's result has no counters: is there a proxy?".into());
-                return result.into_edited(one.key).ok_or_else(no_counters);
+                return result.into_edited(one.key, edit).ok_or_else(no_counters);
             }
             let entry = self.values.read(one.into_entry(result));
             entry.map_err(|error| unreadable(format!("the batch was done, but {error}")))
@@ -239,10 +242,10 @@ fn request_of(
 }
 
 fn with_changed_keys(error: Error, planned: &[Planned]) -> Error {
-    let Error::Conflict(failure) = error else { return error };
+    let Error::Conflict(mut failure) = error else { return error };
     let results = failure.answer.as_deref().map(results_of).unwrap_or_default();
     let failed = planned.iter().zip(results);
     let failed = failed.filter(|(_, result)| result.status == StatusCode::PRECONDITION_FAILED);
-    let changed_keys = failed.map(|(one, _)| one.key.clone()).collect();
-    Error::Conflict(Failure { changed_keys, ..failure })
+    failure.conditions.changed_keys = failed.map(|(one, _)| one.key.clone()).collect();
+    Error::Conflict(failure)
 }

@@ -19,6 +19,7 @@ pub type Counters = BTreeMap<String, i64>;
 #[derive(Deserialize)]
 struct Edited {
     counters: Counters,
+    hint: Option<String>,
 }
 
 /// The JSON of an edit.
@@ -75,7 +76,9 @@ impl Edit {
         request.needs_sender = true;
         let outcome = scope.send(&key, &mut request, deadline).await.and_then(|answer| {
             let edited = answer.json::<Edited>().ok().filter(|_| answer.status == StatusCode::OK);
-            edited.map(|edited| edited.counters).ok_or_else(|| stranger(&request, &answer))
+            let edited = edited.ok_or_else(|| stranger(&request, &answer))?;
+            scope.sender.hints.log_once(edited.hint.as_deref());
+            Ok(edited.counters)
         });
         let is_settled = outcome.as_ref().err().is_none_or(|error| {
             matches!(error, Error::Conflict(_) | Error::Refused(_) | Error::NotUnique(_))

@@ -1,4 +1,4 @@
-//! `find`, `find_keys` and `find_page`: queries of an index.
+//! `find`, `find_keys`, `find_page`, `find_one` and `find_count`: queries of an index.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use percent_encoding::utf8_percent_encode;
 use serde::Serialize;
 
 use super::awaited;
+use super::count::Count;
 use super::list::{Keys, List, Page, PageOf};
 use crate::exact::{is_none, refuse_non_finite};
 use crate::key::{ENCODED, check_name};
@@ -154,6 +155,48 @@ impl<F: Format> FindPage<F> {
 
 awaited!([F: Format] FindPage<F> => 'static Page<F::Value>);
 
+/// The first entry that matches a query; see [`Bucket::find_one`](crate::Bucket::find_one).
+#[must_use = "it begins with `.await`"]
+pub struct FindOne<F: Format>(PageOf<F>);
+
+impl<F: Format> FindOne<F> {
+    pub(crate) fn new(page: FindPage<F>) -> Self {
+        Self(page.0)
+    }
+
+    async fn run(self) -> Result<Option<Entry<F::Value>>, Error> {
+        let mut list = List::new(self.0);
+        list.page = list.page.limit(1);
+        list.next().await
+    }
+
+    fn page(&mut self) -> &mut PageOf<F> {
+        &mut self.0
+    }
+}
+
+awaited!([F: Format] FindOne<F> => 'static Option<Entry<F::Value>>);
+
+/// The number of entries that match a query; see [`Bucket::find_count`](crate::Bucket::find_count).
+#[must_use = "it begins with `.await`"]
+pub struct FindCount<F: Format>(Count<F>);
+
+impl<F: Format> FindCount<F> {
+    pub(crate) fn new(page: FindPage<F>) -> Self {
+        Self(Count::new(page.0))
+    }
+
+    async fn run(self) -> Result<u64, Error> {
+        self.0.run().await
+    }
+
+    fn page(&mut self) -> &mut PageOf<F> {
+        &mut self.0.page
+    }
+}
+
+awaited!([F: Format] FindCount<F> => 'static u64);
+
 /// The options of a query. It has no consistency level, because it always reads at quorum.
 macro_rules! query_options {
     ($($call:ident),*) => {$(
@@ -208,7 +251,7 @@ macro_rules! query_options {
     )*};
 }
 
-query_options!(Find, FindKeys, FindPage);
+query_options!(Find, FindKeys, FindPage, FindOne, FindCount);
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,7 @@
 //! `list`, `keys` and `page`. Queries of an index use the same pages.
 
 use std::collections::VecDeque;
+use std::fmt;
 
 use http::Method;
 use percent_encoding::percent_encode;
@@ -8,6 +9,7 @@ use serde::Deserialize;
 
 use super::awaited;
 use super::builds::read_properties;
+use super::count::Count;
 use super::find::IndexQuery;
 use super::scope::Scope;
 use crate::entry::Listed;
@@ -18,7 +20,7 @@ use crate::sending::deadline::Deadline;
 use crate::sending::pace::Work;
 use crate::session::ClientSession;
 use crate::values::Values;
-use crate::{Entry, Error, Format, Key};
+use crate::{Answer, Entry, Error, Format, Key};
 
 /// The largest page size. Nodes return fewer keys if the values are large.
 pub(super) const MOST_KEYS: usize = 1_000;
@@ -112,24 +114,29 @@ impl<F: Format> PageOf<F> {
         Ok(Page { entries: entries.collect(), next })
     }
 
-    /// Sends the request, with further parameters.
+    /// Reads a page of keys, with further parameters.
     async fn ask(&self, more: &str) -> Result<Found, Error> {
+        let more = format!("&limit={}{more}", self.limit);
+        let found: Found = self.send(&more, Some(Work::List)).await?.json()?;
+        self.scope.sender.hints.log_once(found.hint.as_deref());
+        Ok(found)
+    }
+
+    /// Sends the selection and the cursor, with further parameters.
+    pub(super) async fn send(&self, more: &str, work: Option<Work>) -> Result<Answer, Error> {
         check_bucket(&self.scope.bucket)?;
         let (path, own) = match &self.index {
             // Send no consistency level, because nodes reject that parameter in index queries.
             Some(index) => index.target(&self.scope.bucket)?,
             None => (format!("/v1/keys/{}", self.scope.bucket), self.scope.options.for_reads()?),
         };
-        let mut request =
-            Outgoing::new(Method::GET, path, self.query() + &own + more).timed_as(Work::List);
+        let mut request = Outgoing::new(Method::GET, path, self.query() + &own + more);
+        request.work = work;
         let deadline = self.scope.options.deadline()?;
-        let answer = match self.session(deadline).await? {
-            Some(session) => session.send_list(&self.scope.bucket, &mut request, deadline).await?,
-            None => self.scope.sender.send(&mut request, deadline).await?,
-        };
-        let found: Found = answer.json()?;
-        self.scope.sender.hints.log_once(found.hint.as_deref());
-        Ok(found)
+        match self.session(deadline).await? {
+            Some(session) => session.send_list(&self.scope.bucket, &mut request, deadline).await,
+            None => self.scope.sender.send(&mut request, deadline).await,
+        }
     }
 
     /// Returns the session if this request lists the keys of an exact bucket. Nodes reject session tokens in index
@@ -159,7 +166,7 @@ impl<F: Format> PageOf<F> {
 
     fn query(&self) -> String {
         let Selection { prefix, start, end, is_reverse } = &self.selection;
-        let mut query = format!("&limit={}", self.limit);
+        let mut query = String::new();
         let texts = [
             ("prefix", Some(prefix.as_bytes()).filter(|prefix| !prefix.is_empty())),
             ("cursor", self.cursor.as_deref().map(str::as_bytes)),
@@ -186,6 +193,12 @@ pub struct List<F: Format> {
     pub(super) page: PageOf<F>,
     entries: VecDeque<Result<Entry<F::Value>, Error>>,
     is_done: bool,
+}
+
+impl<F: Format> fmt::Debug for List<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("List").field(&self.page.scope.bucket).finish()
+    }
 }
 
 impl<F: Format> List<F> {
@@ -222,6 +235,12 @@ pub struct Keys<F: Format> {
     is_done: bool,
 }
 
+impl<F: Format> fmt::Debug for Keys<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Keys").field(&self.page.scope.bucket).finish()
+    }
+}
+
 impl<F: Format> Keys<F> {
     pub(crate) fn new(page: PageOf<F>) -> Self {
         Self { page: page.limit(MOST_KEYS), listed: VecDeque::new(), is_done: false }
@@ -242,11 +261,12 @@ impl<F: Format> Keys<F> {
     }
 }
 
-/// Defines builder methods on `List` and `Keys` that forward an option to each page request.
+/// Defines builder methods on `List`, `Keys` and `Count` that forward an option to each page request.
 macro_rules! of_pages {
     ($($options:tt)*) => {
         page_options!(List, $($options)*);
         page_options!(Keys, $($options)*);
+        page_options!(Count, $($options)*);
     };
 }
 
@@ -258,12 +278,6 @@ macro_rules! page_options {
                 self.page = self.page.$name($($argument)?);
                 self
             })*
-        }
-
-        impl<F: Format> std::fmt::Debug for $list<F> {
-            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.debug_tuple(stringify!($list)).field(&self.page.scope.bucket).finish()
-            }
         }
     };
 }

@@ -4,6 +4,7 @@ pub(crate) mod atomic;
 mod batch;
 mod builds;
 pub(crate) mod changes;
+pub(crate) mod count;
 pub(crate) mod edit;
 pub(crate) mod emptying;
 pub(crate) mod find;

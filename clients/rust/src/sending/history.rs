@@ -181,7 +181,7 @@ pub(crate) fn refused(request: &Outgoing, answer: Answer) -> Error {
     let mut message =
         format!("{} {}: {}", request.method, request.path, describe(&answer, problem.as_ref()));
     let is_conflict = answer.status == StatusCode::PRECONDITION_FAILED;
-    // If a bound of an edit has failed, the response has the ETag of the key's value.
+    // If a bound or an `expect` has failed, the response has the ETag of the key's value.
     let needs_value = request.headers.get("if-match").is_some_and(|it| it == "*");
     if is_conflict && needs_value && answer.header("etag").is_none() {
         message = format!("{} has no value, so nothing was written", request.path);
@@ -192,14 +192,18 @@ pub(crate) fn refused(request: &Outgoing, answer: Answer) -> Error {
     let is_unknown = request.is_in_doubt && answer.is_about_stored_data();
     let maybe_applied = request.is_in_doubt
         || (request.write_id.is_some() && maybe_applied(&answer, problem.as_ref()));
-    let failure = Failure { message, maybe_applied, ..failure_of(request, Some(answer)) };
+    let mut failure = Failure { message, maybe_applied, ..failure_of(request, Some(answer)) };
     if is_unknown {
         return Error::MaybeWritten(failure);
     }
     if failure.code.as_deref() == Some(NOT_UNIQUE) {
         return Error::not_unique(problem.and_then(|problem| problem.index), failure);
     }
-    if is_conflict { Error::Conflict(failure) } else { Error::Refused(failure) }
+    if !is_conflict {
+        return Error::Refused(failure);
+    }
+    failure.conditions.field = problem.and_then(|problem| problem.field);
+    Error::Conflict(failure)
 }
 
 /// Extracts the failure details from the last response.

@@ -312,7 +312,7 @@ impl<F: Held> Player<F> {
                 with_options!(bucket.wait(&known, time), step).await?.unwrap_or(known)
             }
             "edit" | "increment" => return self.edit(step, key(), seen).await.map(Given::Other),
-            "find" | "find_keys" | "find_page" => return self.find(step).await.map(Given::Other),
+            call if call.starts_with("find") => return self.find(step).await.map(Given::Other),
             "changes" => return self.changes(step).await.map(Given::Other),
             "update" => {
                 let change = |value: &mut Option<F::Value>| F::change(value, &step["change"]);
@@ -373,6 +373,7 @@ impl<F: Held> Player<F> {
                 entries.into()
             }
             "keys" => self.keys(step).await?.into(),
+            "count" => reading!(bucket.count(prefix), step).await?.into(),
             "page" => {
                 let cursor = step["cursor"].as_str().map(str::to_owned);
                 let mut page = reading!(bucket.page(prefix).cursor(cursor), step);
@@ -426,6 +427,13 @@ impl<F: Held> Player<F> {
                 page = page.limit(usize::try_from(limit).expect("a number of keys"));
             }
             return self.view_page(page.await?);
+        }
+        if step["call"] == "find_one" {
+            let first = with_conditions!(self.bucket.find_one(&index), step).await?;
+            return Ok(first.map(|entry| self.view_listed(&entry)).into());
+        }
+        if step["call"] == "find_count" {
+            return Ok(with_conditions!(self.bucket.find_count(&index), step).await?.into());
         }
         if step["call"] == "find_keys" {
             let mut keys = with_conditions!(self.bucket.find_keys(&index), step);

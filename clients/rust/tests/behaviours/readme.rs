@@ -70,6 +70,15 @@ async fn edits(db: &Client) -> Result<(), Error> {
     println!("{views} {:?}", posts.edit("hello", &edit).await?);
     let expected = serde_json::json!({"tags": ["new"], "views": 3});
     assert_eq!((views, posts.get("hello").await?.value), (1, Some(expected)));
+
+    let parcels = db.json::<serde_json::Value>("parcels");
+    parcels.configure(&serde_json::json!({"exact": true})).await?;
+    parcels.put("7", &serde_json::json!({"status": "lost"})).await?;
+    let ship = serde_json::json!({"expect": {"/status": "open"}, "set": {"/status": "shipped"}});
+    if let Err(error @ Error::Conflict(_)) = parcels.edit("7", &ship).await {
+        println!("{:?} has another value", error.field());
+    }
+    assert_eq!(parcels.edit("7", &ship).await.unwrap_err().field(), Some("/status"));
     Ok(())
 }
 
@@ -165,6 +174,10 @@ async fn indexes(db: &Client) -> Result<(), Error> {
     while let Some(bill) = paid.next().await? {
         println!("{} {}", bill.key, bill.value["date"]);
     }
+    let oldest = bills.find_one("by-status").equal("paid").await?; // `None` if nothing matches
+    let matches = bills.find_count("by-status").equal("paid").await?;
+    println!("{:?} {matches} {}", oldest.map(|bill| bill.key.to_string()), bills.count("").await?);
+    assert_eq!((matches, bills.count("").await?), (2, 2));
     let first = bills.find_page("by-status").equal("paid").limit(1).await?;
     let second = bills.find_page("by-status").equal("paid").cursor(first.next).await?;
     assert_eq!((first.entries.len(), second.entries.len()), (1, 1));

@@ -120,7 +120,7 @@ pub fn view_error<F: Held>(bucket: &Bucket<F>, error: &Error) -> Value {
         _ => None,
     };
     json!({
-        "index": more, "errors": errors,
+        "index": more, "errors": errors, "field": error.field(),
         "error": name, "code": error.code(), "request_id": error.request_id(),
         "maybe_applied": error.maybe_applied(), "keys": more, "siblings": more,
     })
