@@ -4,6 +4,7 @@
 build    builds an index on 100,000 keys under writes, a kill and a join, and compares queries with a list
 writes   writes 1 KiB of JSON to buckets with and without an index, by turns
 queries  times queries for ten keys in buckets of 100,000 and 1,000,000 keys, by turns
+counts   counts 100,000 keys and lists them with the Python client, by turns. That client must be installed
 """
 
 import base64
@@ -11,7 +12,10 @@ import json
 import random
 import sys
 import time
+from collections.abc import Callable, Iterable
+from functools import partial
 from http.client import HTTPConnection
+from importlib import import_module
 from statistics import median
 from urllib.parse import urlencode
 
@@ -19,6 +23,7 @@ from local_cluster import Cluster, run_parts
 
 INDEXES = {"by-term": {"fields": ["/term"]}}
 KINDS = {"ordinary": False, "exact": True}
+COUNTED_KEYS = 100_000
 
 
 def wait_for_index(cluster: Cluster, bucket: str) -> None:
@@ -108,5 +113,31 @@ def queries(cluster: Cluster) -> None:
         print(f"{keys:,} keys: a query for ten takes {1_000 * median(measured):.2f} ms")
 
 
+def counts(cluster: Cluster) -> None:
+    """Exits with an error if a count differs from its list."""
+    client = import_module("starling").Client(f"http://127.0.0.1:{cluster.port}")
+    for kind, is_exact in KINDS.items():
+        cluster.ask("PUT", f"/v1/buckets/{kind}", {"exact": is_exact})
+        cluster.load(kind, COUNTED_KEYS, 200)
+        wait_for_index(cluster, kind)
+        bucket = client.json(kind)
+        compare_times(f"{kind} list", bucket.keys, bucket.count)
+        by_term = [partial(call, "by-term") for call in (bucket.find_keys, bucket.find_count)]
+        compare_times(f"{kind} query", *by_term)
+
+
+def compare_times(name: str, keys: Callable[[], Iterable[str]], count: Callable[[], int]) -> None:
+    times: dict[str, list[float]] = {"listing": [], "counting": []}
+    for _ in range(5):
+        for way, measured in times.items():
+            begun = time.monotonic()
+            found = count() if way == "counting" else sum(1 for _ in keys())
+            measured.append(time.monotonic() - begun)
+            if found != COUNTED_KEYS:
+                sys.exit(f"{name}: {way} gives {found:,} keys")
+    listing, counting = (median(measured) for measured in times.values())
+    print(f"{name}: listed in {listing:.2f} s, counted in {counting:.2f} s ({listing / counting:.1f} times)")
+
+
 if __name__ == "__main__":
-    run_parts(__doc__, build, writes, queries)
+    run_parts(__doc__, build, writes, queries, counts)
