@@ -4,6 +4,7 @@
 #![warn(clippy::print_stderr, clippy::print_stdout)]
 
 pub mod access;
+mod addresses;
 pub mod buckets;
 pub mod client;
 pub mod dump;

@@ -140,7 +140,8 @@ impl BackupMembers {
     ) -> anyhow::Result<Self> {
         let client = nodes.client()?;
         let answer = client.send_again(|| client.request("GET", "/v1/cluster")).await?;
-        let cluster: ClusterView = parsed(&answer)?;
+        let mut cluster: ClusterView = parsed(&answer)?;
+        nodes.locate(&mut cluster).await;
         // A node that has lost its disk is listed twice. The map keeps its last entry, which is the current one.
         let listed: BTreeMap<_, _> = cluster.nodes.iter().map(|node| (&node.id, node)).collect();
         let mut present = Vec::new();

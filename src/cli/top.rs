@@ -124,7 +124,8 @@ pub(super) async fn run(args: TopArgs) -> anyhow::Result<Outcome> {
 
 /// Asks each node: a node counts only the requests that clients send to it.
 async fn gather(args: &TopArgs) -> anyhow::Result<ClusterTop> {
-    let cluster: ClusterView = args.node.client()?.get("/v1/cluster").await?;
+    let mut cluster: ClusterView = args.node.client()?.get("/v1/cluster").await?;
+    args.node.endpoints().locate(&mut cluster).await;
     let serves =
         |node: &&NodeView| node.state != NodeState::Down && node.role != NodeRole::Candidate;
     let nodes: Vec<&NodeView> = cluster.nodes.iter().filter(serves).collect();

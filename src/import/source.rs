@@ -36,7 +36,8 @@ impl Source {
 
     /// Copies an input to a temporary file, which has no name and disappears with the process.
     pub(super) fn copy_of(mut input: Input) -> anyhow::Result<Self> {
-        let mut file = tempfile::tempfile().context("can't create a temporary file")?;
+        let mut file = tempfile::tempfile()
+            .context("can't create a temporary file; set TMPDIR to a writable folder")?;
         io::copy(&mut input, &mut file).context("can't copy stdin to a temporary file")?;
         Ok(Self { file: Arc::new(file) })
     }

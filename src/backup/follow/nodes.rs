@@ -177,7 +177,7 @@ impl<'a> NodeRotation<'a> {
 
     /// Fetches the buckets of a cluster, and compares the clock with the node's.
     pub async fn look(&mut self, cluster: &str, clock: &MarkClock) -> anyhow::Result<ClusterNews> {
-        let (view, asked) = self.cluster().await?;
+        let (mut view, asked) = self.cluster().await?;
         if view.cluster_id != cluster {
             ensure!(
                 self.nodes.is_given(self.current),
@@ -186,6 +186,7 @@ impl<'a> NodeRotation<'a> {
             return ClusterFacts::of(&view, asked, &self.nodes.endpoints.progress)
                 .map(ClusterNews::OtherCluster);
         }
+        self.nodes.endpoints.locate(&mut view).await;
         self.nodes.learn(&view)?;
         ensure!(
             has_majority(&view),

@@ -24,7 +24,8 @@ pub(crate) struct AcknowledgeArgs {
 }
 
 pub(crate) async fn run(args: AcknowledgeArgs) -> anyhow::Result<Outcome> {
-    let cluster: ClusterView = args.node.client()?.get("/v1/cluster").await?;
+    let mut cluster: ClusterView = args.node.client()?.get("/v1/cluster").await?;
+    args.node.endpoints().locate(&mut cluster).await;
     let is_meant = |node: &&NodeView| {
         node.state != NodeState::Down && args.only.as_ref().is_none_or(|only| *only == node.id)
     };

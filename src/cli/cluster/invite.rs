@@ -48,7 +48,8 @@ async fn ensure_issuer(nodes: &NodeArgs, client: &Client, invited: &NodeId) -> a
     if issues_certificates(client).await != Some(false) {
         return Ok(());
     }
-    let cluster: ClusterView = client.get("/v1/cluster").await?;
+    let mut cluster: ClusterView = client.get("/v1/cluster").await?;
+    nodes.endpoints().locate(&mut cluster).await;
     let is_other = |node: &&NodeView| node.state == NodeState::Up && node.id != cluster.this_node;
     let others: Vec<&NodeView> = cluster.nodes.iter().filter(is_other).collect();
     let clients: Vec<_> =

@@ -157,7 +157,8 @@ impl Lacks {
 /// The nodes that are up, starting with the one from `--node`.
 async fn nodes(args: &NodeArgs) -> anyhow::Result<Vec<RepairedNode>> {
     let mut client = args.client()?;
-    let cluster: ClusterView = client.get("/v1/cluster").await?;
+    let mut cluster: ClusterView = client.get("/v1/cluster").await?;
+    args.endpoints().locate(&mut cluster).await;
     let this = cluster.this_node;
     // Pin the client to the node that responded. With several addresses, it could otherwise fail over to another node.
     let own = cluster.nodes.iter().find(|node| node.id == this).and_then(|node| node.http.as_ref());

@@ -72,7 +72,8 @@ impl Wait<'_> {
         // Clear the start time until the readiness checks below pass, so that a node failure restarts the comparison of
         // replicas.
         let compared_since = self.compared_since.take();
-        let cluster: ClusterView = read(&fetch(&self.client, "/v1/cluster").await?)?;
+        let mut cluster: ClusterView = read(&fetch(&self.client, "/v1/cluster").await?)?;
+        self.args.node.endpoints().locate(&mut cluster).await;
         let nodes = awaited(&cluster, self.args.only.as_ref())?;
         // Older releases have no verdict, and don't report `may_stop`.
         self.may_stop = cluster.verdict.is_none() || nodes.iter().all(|node| node.may_stop);
@@ -155,7 +156,7 @@ fn awaited<'a>(
         )));
     }
     let missing_of = |node: &NodeView| {
-        missing_of(node).or_else(|| unreported(cluster, node)).or_else(|| damaged(cluster, node))
+        node.why_behind().or_else(|| unreported(cluster, node)).or_else(|| damaged(cluster, node))
     };
     // A node with a new disk is listed twice. The last entry is more informative.
     if let Some(missing) = nodes.iter().rev().find_map(|node| missing_of(node)) {
@@ -201,36 +202,6 @@ fn damaged(cluster: &ClusterView, node: &NodeView) -> Option<String> {
 
 fn dead_link_of(node: &NodeView) -> Option<String> {
     Some(format!("{} does not reach {}", node.id, node.status.as_ref()?.unreached.first()?))
-}
-
-/// The reason why a node is not a full replica yet.
-fn missing_of(node: &NodeView) -> Option<String> {
-    let status = node.status.as_ref();
-    let behind_in =
-        status.and_then(|it| it.behind_in.first()).filter(|_| node.state == NodeState::Up);
-    let has_alarm = |kind: &str| status.is_some_and(|it| it.alarms.iter().any(|it| it == kind));
-    let why = match (node.state, node.role) {
-        (NodeState::Up, NodeRole::Candidate) => "has not been added to the cluster",
-        (NodeState::Up, NodeRole::Joining) => "is receiving its data",
-        (NodeState::Up, _) if status.is_some_and(|it| it.incomplete_partitions > 0) => {
-            "is being filled"
-        }
-        (NodeState::Up, _) if status.is_some_and(|it| !it.takes_writes) => "refuses writes",
-        (NodeState::Up, _) if has_alarm("missing-file") => "lacks a file",
-        (NodeState::Up, _) if has_alarm("forbidden-file") => {
-            "has a file with a wrong owner or mode"
-        }
-        (NodeState::Up, _) if node.http.is_none() => "has not announced its address yet",
-        (NodeState::Up, _) if status.is_some_and(|it| !it.indexing.is_empty()) => {
-            "is building an index"
-        }
-        (NodeState::Up, _) => {
-            return behind_in
-                .map(|it| format!("{} has not caught up in exact bucket {it}", node.id));
-        }
-        _ => "is not up",
-    };
-    Some(format!("{} {why}", node.id))
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::access::Strangers;
 use super::admission::{Admission, Load};
+use super::catching_up::CatchingUp;
 use super::checkpoints::Checkpoints;
 use super::line_limit::LineLimit;
 use super::probe_budget::ProbeBudget;
@@ -125,6 +126,7 @@ pub struct App {
     pub(crate) strangers: Strangers,
     pub(crate) slow_lines: LineLimit,
     pub(crate) probe_budget: ProbeBudget,
+    pub(crate) catching_up: CatchingUp,
     pub(crate) bucket_lists: Semaphore,
     /// The port is closed: each response ends its connection.
     pub(crate) is_closing: AtomicBool,
@@ -255,6 +257,7 @@ impl App {
             strangers: Strangers::default(),
             slow_lines: LineLimit::default(),
             probe_budget: ProbeBudget::new(),
+            catching_up: CatchingUp::default(),
             bucket_lists: Semaphore::new(BUCKET_LISTS_AT_ONCE),
             is_closing: AtomicBool::new(false),
         }

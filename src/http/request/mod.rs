@@ -6,6 +6,7 @@ pub mod allowance;
 pub mod app;
 pub mod audit;
 pub mod body;
+pub(crate) mod catching_up;
 pub mod checkpoints;
 pub mod json;
 pub mod line_limit;

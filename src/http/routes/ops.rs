@@ -31,17 +31,25 @@ pub async fn health(call: &Call<'_>) -> Result<Answer, Failure> {
 /// `GET /readyz`.
 ///
 /// # Errors
-/// `not-ready`.
+/// `not-ready`, `invalid-parameter`.
 pub async fn readiness(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
-    query::none(call.head.uri.query())?;
+    let needs_all_data = query::only_flag(call.head.uri.query(), "caught_up")?;
     if app.observer.is_draining() {
         let detail = "the node is about to stop; send requests to other nodes";
         return Err(Failure::new(Code::NotReady, detail));
     }
-    match app.service.readiness() {
-        Readiness::Ready => Ok(answer::json(&Status { status: "ready".into() })),
-        Readiness::NotReady(why) => Err(Failure::new(Code::NotReady, why)),
+    if let Readiness::NotReady(why) = app.service.readiness() {
+        return Err(Failure::new(Code::NotReady, why));
     }
+    if needs_all_data
+        && !app.catching_up.has_ended()
+        && !app.catching_up.passes_in(&app.service.overview().await?)
+    {
+        // The reason could name a bucket, and this route needs no token.
+        let detail = "the node serves, but has not caught up since its start, so stop no other node; `starling cluster wait` says what it lacks";
+        return Err(Failure::new(Code::NotReady, detail));
+    }
+    Ok(answer::json(&Status { status: "ready".into() }))
 }
 
 /// `GET /metrics`.

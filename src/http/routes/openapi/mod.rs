@@ -343,17 +343,26 @@ fn operations() -> Paths {
                 &[400, 405],
             ),
         ),
-        (
-            "/readyz".into(),
-            plain(
-                "getReadiness",
-                "Whether the node should get requests: it serves, reaches a quorum, and is not about to stop",
-                reply("The node is ready", "Status"),
-                &[400, 405, 503],
-            ),
-        ),
+        ("/readyz".into(), reading(readiness()).into()),
         ("/metrics".into(), plain("getMetrics", "Prometheus metrics", metrics, &[400, 405])),
     ]
+}
+
+fn readiness() -> Value {
+    let mut parameters = parameters(&["RequestId"]);
+    if let Some(parameters) = parameters.as_array_mut() {
+        parameters.push(json!({
+            "name": "caught_up", "in": "query", "schema": {"enum": ["true", "false"], "default": "false"},
+            "description": "Also require that the node has caught up once since its start, so that another node may stop"
+        }));
+    }
+    operation(
+        "operations",
+        "getReadiness",
+        "Whether the node should get requests: it serves, reaches a quorum, and is not about to stop",
+        parameters,
+        with_errors(reply("The node is ready", "Status"), &[400, 405, 503]),
+    )
 }
 
 #[cfg(test)]
