@@ -50,7 +50,7 @@ pub struct Problem<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub index: Option<Cow<'a, str>>,
-    /// With `precondition-failed`: the field whose `expect` or bound has failed. In an atomic batch, the first such field.
+    /// With `precondition-failed`: the field whose `expect` or bound has failed. In an atomic batch, that of the first failed operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub field: Option<Cow<'a, str>>,

@@ -18,6 +18,7 @@ use starling_admin::client::{KeyName, USUAL_DEADLINE, problem, send_write};
 use starling_admin::errors::NotUnique;
 use starling_admin::errors::doubted;
 use starling_api::edits::Edited;
+use starling_api::problem::Problem;
 use starling_types::{Level, Lifespan};
 
 /// Writes a value.
@@ -149,10 +150,12 @@ impl WriteArgs {
         if is_in_doubt {
             return Err(doubted(problem(&answer), in_doubt));
         }
-        // If the request had no precondition, a 412 comes from `expect` or a bound of an edit.
+        // A 412 with a field, or without a precondition, comes from `expect` or a bound of an edit.
+        let has_field =
+            serde_json::from_slice::<Problem<'_>>(&answer.body).is_ok_and(|it| it.field.is_some());
         let has_condition =
             self.context.is_some() || self.if_match.is_some() || self.if_none_match.is_some();
-        if answer.status == StatusCode::PRECONDITION_FAILED && has_condition {
+        if answer.status == StatusCode::PRECONDITION_FAILED && has_condition && !has_field {
             return Err(anyhow!("{}; {LOOK_AGAIN}", problem(&answer)));
         }
         if answer.header("starling-error") == Some(NotUnique::CODE) {

@@ -314,7 +314,7 @@ async fn the_command_edits_and_the_benchmark_counts_every_increment() {
         assert_eq!(repeated, (Some(0), "/n=7\n".into()));
     }
     let (code, why) = starling("edit exact k --increment /n=-1 --at-least /n=0").await;
-    assert!(code == Some(1) && why.contains("at_least of /n; nothing"), "{why}");
+    assert!(code == Some(1) && why.contains("outside at_least of /n"), "{why}");
     assert_eq!(starling("edit documents k --set /a={").await.0, Some(2));
     // Use only 16 connections. A busy node may reject requests beyond 32 at once, and the benchmark does not retry
     // them.

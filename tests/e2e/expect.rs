@@ -50,6 +50,8 @@ async fn a_failed_expect_names_its_field_and_writes_nothing() {
         assert_eq!(refused.json()["field"], "/status");
         assert_eq!(refused.header("ETag"), shipped.header("ETag"));
     }
+    let absent = cluster.ask(0, edit("shop/nothing", &ship(2))).await.expect(412).text();
+    assert!(absent.contains("the key has no value"), "{absent}");
     let edits = [
         ("new", json!({"set": {"/n": 1}})),
         ("order", ship(3)),
@@ -78,13 +80,13 @@ async fn a_failed_expect_names_its_field_and_writes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_check_changes_nothing_unless_it_has_a_ttl() {
+async fn a_check_changes_nothing_and_takes_no_ttl() {
     let cluster = started(1).await;
     let read = async |key: &str| cluster.ask(0, Request::get(format!("/v1/kv/shop/{key}"))).await;
     let (before, check) = (read("user").await, json!({"expect": {"/mail": "a", "/banned": null}}));
     let checked = cluster.ask(0, edit("shop/user", &check)).await.expect(200);
     let absent = json!({"expect": {"/mail": null}});
-    let nobody = cluster.ask(0, edit("shop/nobody?ttl=1h", &absent)).await.expect(200);
+    let nobody = cluster.ask(0, edit("shop/nobody", &absent)).await.expect(200);
     assert_eq!(nobody.header("ETag"), None);
     let shipped = json!({"expect": {"/status": "shipped"}});
     let edits =
@@ -98,9 +100,14 @@ async fn a_check_changes_nothing_unless_it_has_a_ttl() {
     let refused = cluster.ask(0, batch(true, &twin)).await.expect_problem(409, "not-unique");
     assert_eq!(refused.json()["results"][0]["status"], 409, "the check is not to blame");
 
-    cluster.ask(0, edit("shop/user?ttl=1h", &check)).await.expect(200);
-    let touched = read("user").await;
-    assert!(touched.header("Starling-Expires").is_some() && touched.text() == before.text());
+    cluster.ask(0, edit("shop/user?ttl=1h", &check)).await.expect_problem(400, "invalid-parameter");
+    let stale = json!({"atomic": true, "operations": [
+        {"method": "PUT", "bucket": "shop", "key": "user", "json": {"mail": "b"}, "if_none_match": "*"},
+        {"method": "POST", "bucket": "shop", "key": "user", "edit": {"expect": {"/mail": "b"}}},
+    ]});
+    let refused =
+        cluster.ask(0, Request::json("POST", "/v1/batch", &stale)).await.expect(412).json();
+    assert!(refused["field"].is_null(), "the first failure has no field: {refused}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

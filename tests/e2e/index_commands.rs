@@ -175,7 +175,9 @@ async fn duplicates_fail_a_unique_index_and_are_refused_once_it_is_ready() {
     std::fs::write(terminal.folder.path().join("users.csv"), "id,mail\neve,a\n").expect("written");
     terminal.fails("import users users.csv --key id", &refused).await;
     assert_eq!(terminal.words("find users by-mail").await, "ada bob");
-    terminal.all(&["index create users by-mail /mail", r#"put users eve {"mail":"a"}"#]).await;
+    let stderr = terminal.ends(0, "index create users by-mail /mail").await.1;
+    assert!(stderr.contains("no longer unique"), "{stderr}");
+    terminal.ends(0, r#"put users eve {"mail":"a"}"#).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -397,8 +399,33 @@ async fn count_adds_up_the_pages_and_edit_reports_its_conditions() {
     assert!(stdout == "0\n" && stderr.contains("a number in /t"), "{stdout}{stderr}");
 
     terminal.ends(0, "edit b 0 --expect /status=null --set /status=open").await;
-    terminal.fails("edit b 0 --expect /status=null", &["/status does not have"]).await;
+    let stderr = terminal.ends(1, "edit b 0 --expect /status=null --if-match *").await.1;
+    assert!(stderr.contains("/status does not have") && !stderr.contains("ETag"), "{stderr}");
     let (stdout, stderr) =
         terminal.ends(0, "edit b 0 --increment /left=-9 --at-least /lft=0").await;
     assert!(stdout == "/left=-8\n" && stderr.contains("/lft limits nothing"), "{stdout}{stderr}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_query_names_a_mistake_in_a_declaration_that_came_before_the_keys() {
+    let cluster = Cluster::start(1).await;
+    let terminal = Terminal::at(cluster.http(0));
+    terminal.ends(0, "bucket set b --exact true").await;
+    let cases = [
+        ("plural", "/mail --prefix users/", "", "similar keys have /mail"),
+        ("wildcard", "/mail --prefix /User*", "", "similar keys have /mail"),
+        ("other", "/mail --prefix account/ --unique", "", "no key begins with its prefix"),
+        ("field", "/email --prefix user/ --unique", "", "/email is missing or null"),
+        ("twice", "/mail --prefix user/", "--prefix user/", "prefix is the beginning of a field"),
+        ("queue", "/mail --prefix job/", "", ""),
+    ];
+    for (name, declaration, ..) in cases {
+        terminal.ends(0, &format!("index create b {name} {declaration}")).await;
+    }
+    terminal.ends(0, r#"put b user/ada {"mail":"a"}"#).await;
+    for (name, _, query, hint) in cases {
+        let (stdout, stderr) = terminal.ends(0, &format!("find b {name} {query} --count")).await;
+        assert_eq!(stdout, "0\n");
+        assert!(stderr.contains(hint) && stderr.is_empty() == hint.is_empty(), "{name}: {stderr}");
+    }
 }

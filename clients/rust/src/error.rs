@@ -82,7 +82,7 @@ impl Error {
         self.failure().map_or(&[], |failure| &failure.conditions.changed_keys)
     }
 
-    /// After [`Error::Conflict`]: the path of the `expect` or the bound that has failed. In an atomic batch, the first one.
+    /// After [`Error::Conflict`]: the path of the `expect` or the bound that has failed. In a batch, that of the first failure.
     #[must_use]
     pub fn field(&self) -> Option<&str> {
         self.failure()?.conditions.field.as_deref()

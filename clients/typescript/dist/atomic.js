@@ -42,10 +42,11 @@ export class Atomic {
     /** Edits a JSON object. The batch fails if `expect` or a bound fails. The entry has `counters`, and no value. */
     edit(key, edit, options = {}) {
         checkOptions("edit in an atomic batch", options, ["replaces", "ifExists", "ttl"]);
+        const encoded = encodeEdit(edit);
         return this.add("POST", key, {
             condition: conditionOf(key, options),
-            edit: encodeEdit(edit),
-            ttl: options.ttl ?? this.scope.defaults.ttl,
+            edit: encoded,
+            ttl: options.ttl ?? (encoded.isCheck ? undefined : this.scope.defaults.ttl),
         });
     }
     /** Adds to the integer at a path, as `edit` does. */

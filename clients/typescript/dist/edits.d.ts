@@ -29,6 +29,8 @@ export interface EncodedEdit {
     readonly json: string;
     readonly incremented: readonly string[];
     readonly hasExpect: boolean;
+    /** The edit has `expect`, and changes no field. So the client's default `ttl` does not apply. */
+    readonly isCheck: boolean;
 }
 /** Encodes an edit. Throws a `TypeError` for a wrong one. */
 export declare function encodeEdit(edit: Edit): EncodedEdit;

@@ -28,10 +28,13 @@ export function encodeEdit(edit) {
             throw new TypeError(`expect has undefined for ${path}: use null for a missing field`);
         }
     }
+    const changes = [edit.increment, edit.add, edit.remove, edit.set, edit.delete];
+    const isDefined = (operand) => operand !== undefined;
     return {
         json: writeJson(edit),
         incremented: amounts.map(([path]) => path),
         hasExpect: Boolean(edit.expect),
+        isCheck: Boolean(edit.expect) && !changes.some((it) => Object.values(it ?? {}).some(isDefined)),
     };
 }
 /** Reads the counters of a response. Returns `undefined` if the response can't come from a node. */
@@ -68,7 +71,7 @@ export async function sendEdit(scope, task, what) {
         path,
         parameters: {
             consistency: options.consistency ?? defaults.consistency,
-            ttl: options.ttl ?? defaults.ttl,
+            ttl: options.ttl ?? (edit.isCheck ? undefined : defaults.ttl),
             timeout: true,
         },
         headers: {

@@ -29,7 +29,7 @@ export declare class Conflict extends StarlingError {
     name: string;
     /** After an atomic batch: the keys whose conditions have failed. */
     readonly keys: readonly string[];
-    /** The path of the `expect` or the bound that has failed. In an atomic batch, the first one. */
+    /** The path of the `expect` or the bound that has failed. In a batch, that of the first failure. */
     readonly field: string | undefined;
     constructor(message: string, failure?: Failure, keys?: readonly string[], field?: string);
 }

@@ -23,7 +23,7 @@ export class Conflict extends StarlingError {
     name = "Conflict";
     /** After an atomic batch: the keys whose conditions have failed. */
     keys;
-    /** The path of the `expect` or the bound that has failed. In an atomic batch, the first one. */
+    /** The path of the `expect` or the bound that has failed. In a batch, that of the first failure. */
     field;
     constructor(message, failure = {}, keys = [], field) {
         super(message, failure);

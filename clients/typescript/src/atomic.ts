@@ -84,10 +84,11 @@ export class Atomic<T extends V, V = T> {
     options: Pick<EditOptions, "replaces" | "ifExists" | "ttl"> = {},
   ): this {
     checkOptions("edit in an atomic batch", options, ["replaces", "ifExists", "ttl"]);
+    const encoded = encodeEdit(edit);
     return this.add("POST", key, {
       condition: conditionOf(key, options),
-      edit: encodeEdit(edit),
-      ttl: options.ttl ?? this.scope.defaults.ttl,
+      edit: encoded,
+      ttl: options.ttl ?? (encoded.isCheck ? undefined : this.scope.defaults.ttl),
     });
   }
 

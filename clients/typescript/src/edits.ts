@@ -40,6 +40,8 @@ export interface EncodedEdit {
   readonly json: string;
   readonly incremented: readonly string[];
   readonly hasExpect: boolean;
+  /** The edit has `expect`, and changes no field. So the client's default `ttl` does not apply. */
+  readonly isCheck: boolean;
 }
 
 const OPERATIONS = ["increment", "add", "remove", "set", "delete", "expect", "at_least", "at_most"];
@@ -65,10 +67,13 @@ export function encodeEdit(edit: Edit): EncodedEdit {
       throw new TypeError(`expect has undefined for ${path}: use null for a missing field`);
     }
   }
+  const changes = [edit.increment, edit.add, edit.remove, edit.set, edit.delete];
+  const isDefined = (operand: unknown) => operand !== undefined;
   return {
     json: writeJson(edit),
     incremented: amounts.map(([path]) => path),
     hasExpect: Boolean(edit.expect),
+    isCheck: Boolean(edit.expect) && !changes.some((it) => Object.values(it ?? {}).some(isDefined)),
   };
 }
 
@@ -109,7 +114,7 @@ export async function sendEdit<T, V>(
     path,
     parameters: {
       consistency: options.consistency ?? defaults.consistency,
-      ttl: options.ttl ?? defaults.ttl,
+      ttl: options.ttl ?? (edit.isCheck ? undefined : defaults.ttl),
       timeout: true,
     } as const,
     headers: {

@@ -41,7 +41,7 @@ export class Conflict extends StarlingError {
   override name = "Conflict";
   /** After an atomic batch: the keys whose conditions have failed. */
   readonly keys: readonly string[];
-  /** The path of the `expect` or the bound that has failed. In an atomic batch, the first one. */
+  /** The path of the `expect` or the bound that has failed. In a batch, that of the first failure. */
   readonly field: string | undefined;
 
   constructor(

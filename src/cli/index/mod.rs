@@ -87,6 +87,11 @@ async fn create(CreateArgs { index, fields, unique, prefix }: CreateArgs) -> any
     let declared = index.patch(&client, patch_of(old, &declaration)).await?;
     if let Some(old) = old.filter(|old| **old != declaration) {
         tell!("starling: this replaces the index {}", describe(name.as_str(), old));
+        if old.unique && !declaration.unique {
+            tell!(
+                "starling: warning: the index is no longer unique. To refuse duplicates again, add --unique"
+            );
+        }
     }
     let properties = match builds::wait(&client, bucket, name, &declaration).await? {
         BuildEnd::Ready(properties) => properties,

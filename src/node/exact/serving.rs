@@ -69,7 +69,8 @@ impl Exact {
             ExactAsk::Transact(transaction) => Some(member.transact(transaction).await),
             ExactAsk::Read(query) => self.read_as_leader(layout, member, &query, terms).await,
             ExactAsk::ReadStale(query) => {
-                self.read_within_memory(member, &query, terms).await.map(ExactAnswer::Found)
+                let now_ms = self.runtime.shared_ms();
+                self.read_within_memory(member, &query, now_ms, terms).await.map(ExactAnswer::Found)
             }
             ExactAsk::Relay(relayed) => Box::pin(self.relay(layout, member, relayed, terms)).await,
             ExactAsk::Copy(to, cursor) => self.copy_page(member, to, cursor, None).await,
@@ -131,7 +132,7 @@ impl Exact {
                     .wait_for(|view| view.head.applied.index >= index || view.end.is_some())
                     .await;
             }
-            let page = self.read_within_memory(member, query, terms).await?;
+            let page = self.read_within_memory(member, query, now_ms, terms).await?;
             let mut expired = expired_in(&page, now_ms);
             if expired.is_empty() {
                 // Report exactly a majority, because the leadership check waits for no further responses.
@@ -147,7 +148,7 @@ impl Exact {
             if matches!(query.keys, QueriedKeys::Range(..) | QueriedKeys::Indexed(_)) {
                 let limit = query.limit.max(TIDIED_AT_ONCE as u32);
                 let longer = ExactQuery { limit, with_bodies: false, ..query.clone() };
-                expired = expired_in(&Box::pin(self.read(member, &longer)).await?, now_ms);
+                expired = expired_in(&Box::pin(self.read(member, &longer, now_ms)).await?, now_ms);
             }
             expired.truncate(MAX_EXPIRED);
             matches!(member.propose(Work::Tidy(expired)).await, ExactAnswer::Taken).then_some(())?;
@@ -159,13 +160,14 @@ impl Exact {
         &self,
         member: &RunningMember,
         query: &ExactQuery,
+        now_ms: u64,
         terms: &CallOptions,
     ) -> Option<ExactPage> {
         let room = &self.runtime.memory.peers;
         let mut share = Growing::for_page(room, memory_to_build(query), terms.deadline).await?;
         loop {
             share.begin();
-            let page = self.read(member, query).await?;
+            let page = self.read(member, query, now_ms).await?;
             if share.has_room(room, page.memory_bytes()) {
                 return Some(page);
             }
@@ -174,8 +176,14 @@ impl Exact {
         }
     }
 
-    /// Reads this member's state as it is; `None` if it has none, or the disk fails.
-    async fn read(&self, member: &RunningMember, query: &ExactQuery) -> Option<ExactPage> {
+    /// Reads this member's state as it is; `None` if it has none, or the disk fails. A count names values that have expired
+    /// at `now_ms`. The caller must judge them by the same time, or it would overlook those that the count has not named.
+    async fn read(
+        &self,
+        member: &RunningMember,
+        query: &ExactQuery,
+        now_ms: u64,
+    ) -> Option<ExactPage> {
         let (number, revision) = {
             let view = member.view.borrow();
             (view.copy.filter(|_| !view.differs)?, view.head.revision)
@@ -200,7 +208,6 @@ impl Exact {
                 Box::pin(copy.find(range, query.limit.max(1) as usize)).await
             }
             QueriedKeys::Counted(range) => {
-                let now_ms = self.runtime.shared_ms();
                 Box::pin(copy.count(range, query.limit.max(1) as usize, now_ms)).await
             }
             QueriedKeys::Changed(after, prefix) => {

@@ -39,8 +39,9 @@ pub enum FindError {
     Building(IndexName),
     /// The build of this unique index has found two keys with one term.
     #[error(
-        "index {} is unique, but the keys {} and {} had the same values when it was built, so it enforces nothing; change \
-         or delete one of them, and declare the index again",
+        "index {} is unique, but the keys {} and {} had the same values when it was built, so it enforces nothing. If \
+         such keys may share values, declare it with the prefix of those that may not, or drop it. Otherwise change or delete \
+         one of them, and declare the index again",
         .0, quoted(.1), quoted(.2)
     )]
     Failed(IndexName, Key, Key),

@@ -34,8 +34,8 @@ pub struct FieldNote {
     /// The place among the edit's conditions.
     condition: u16,
     has_failed: bool,
-    /// The value lacks the field.
-    is_missing: bool,
+    /// The type of the field; `None` if it is missing. For a failed bound, that is before the edit.
+    found: Option<JsonType>,
 }
 
 /// A [`FieldNote`] for the client.
@@ -101,8 +101,14 @@ impl DocumentEdit {
         for (condition, FieldCondition { path, test }) in (0..).zip(&self.conditions) {
             let FieldTest::Expect(expected) = test else { continue };
             let found = match find(before, path) {
-                // A scalar has no fields. An array stays an error: its element may exist, but no path leads to it.
-                Err(DocumentError::WrongType { found, .. }) if found != JsonType::Array => None,
+                // The element may exist, so it must not count as missing.
+                Err(DocumentError::WrongType { path, found: JsonType::Array, .. }) => {
+                    return Err(DocumentError::Unreadable(format!(
+                        "{path} is an array, and no path of an edit leads into one; expect the whole array, or keep the element in a field of its own"
+                    )));
+                }
+                // A scalar has no fields.
+                Err(DocumentError::WrongType { .. }) => None,
                 found => found?,
             };
             let holds =
@@ -111,15 +117,26 @@ impl DocumentEdit {
                 return Ok(Some(FieldNote {
                     condition,
                     has_failed: true,
-                    is_missing: found.is_none(),
+                    found: found.map(Json::json_type),
                 }));
             }
         }
         Ok(None)
     }
 
-    /// Finds the first bound that fails. If all hold, finds the first one without a field.
-    pub(super) fn check_bounds(&self, after: &Fields) -> Result<Option<FieldNote>, DocumentError> {
+    /// The type of each condition's field; `None` if the field is missing.
+    pub(super) fn types_in(&self, document: &Fields) -> Vec<Option<JsonType>> {
+        let type_at = |path| Some(find(document, path).ok()??.json_type());
+        self.conditions.iter().map(|it| type_at(&it.path)).collect()
+    }
+
+    /// Finds the first bound that fails. If all hold, finds the first one without a field. `before` is from
+    /// [`Self::types_in`].
+    pub(super) fn check_bounds(
+        &self,
+        before: &[Option<JsonType>],
+        after: &Fields,
+    ) -> Result<Option<FieldNote>, DocumentError> {
         let mut without_field = None;
         for (condition, FieldCondition { path, test }) in (0..).zip(&self.conditions) {
             let (limit, outside) = match test {
@@ -128,13 +145,16 @@ impl DocumentEdit {
                 FieldTest::AtMost(limit) => (limit, Ordering::Greater),
             };
             let number = number_at(after, path)?;
-            let has_failed = compare(number.unwrap_or("0"), limit, self.rules) == Some(outside);
-            let note = FieldNote { condition, has_failed, is_missing: number.is_none() };
-            if has_failed {
-                return Ok(Some(note));
+            if compare(number.unwrap_or("0"), limit, self.rules) == Some(outside) {
+                let found = before[usize::from(condition)];
+                return Ok(Some(FieldNote { condition, has_failed: true, found }));
             }
-            if note.is_missing {
-                without_field.get_or_insert(note);
+            if number.is_none() {
+                without_field.get_or_insert(FieldNote {
+                    condition,
+                    has_failed: false,
+                    found: None,
+                });
             }
         }
         Ok(without_field)
@@ -144,23 +164,34 @@ impl DocumentEdit {
     pub fn report(&self, note: FieldNote) -> Option<FieldReport> {
         let FieldCondition { path, test } = self.conditions.get(usize::from(note.condition))?;
         let bound = if matches!(test, FieldTest::AtLeast(_)) { "at_least" } else { "at_most" };
-        let text = match (test, note.is_missing) {
-            (FieldTest::Expect(_), false) => format!("{path} does not have the value in expect"),
-            (FieldTest::Expect(_), true) => {
+        let text = match (test, note.found) {
+            (FieldTest::Expect(expected), Some(found))
+                if is_other_type(found, expected.json_type()) =>
+            {
+                format!("{path} is {found}, but expect has {}", expected.json_type())
+            }
+            (FieldTest::Expect(_), Some(_)) => format!("{path} does not have the value in expect"),
+            (FieldTest::Expect(_), None) => {
                 format!("{path} is missing, so it does not have the value in expect")
             }
-            (_, false) => format!("the result would be outside {bound} of {path}"),
-            (_, true) if note.has_failed => {
+            (_, Some(_)) => format!("the result would be outside {bound} of {path}"),
+            (_, None) if note.has_failed => {
                 format!(
                     "the result would be outside {bound} of {path}, which is missing and counts as 0"
                 )
             }
-            (_, true) => format!(
+            (_, None) => format!(
                 "{bound} of {path} limits nothing, because the value has no such field. Check the spelling of the path"
             ),
         };
         Some(FieldReport { field: path.to_string(), text })
     }
+}
+
+/// Whether two types differ so much that one was probably a mistake. `null` usually stands for "not yet".
+fn is_other_type(one: JsonType, other: JsonType) -> bool {
+    let is_number = |it| matches!(it, JsonType::Integer | JsonType::Number);
+    one != other && !(is_number(one) && is_number(other)) && ![one, other].contains(&JsonType::Null)
 }
 
 /// The text of the number at a path; `None` if the field is missing.

@@ -81,8 +81,9 @@ pub(crate) fn edit_with_note(
     if let note @ Some(_) = edit.check_expect(&fields)? {
         return Ok(EditOutcome { result: None, note });
     }
+    let types = edit.types_in(&fields);
     let counters = edit.apply(&mut fields)?;
-    let note = edit.check_bounds(&fields)?;
+    let note = edit.check_bounds(&types, &fields)?;
     if note.is_some_and(FieldNote::has_failed) {
         return Ok(EditOutcome { result: None, note });
     }

@@ -133,8 +133,9 @@ class _Operations(Generic[T, D]):
         The batch fails if `expect` or a bound fails.
         """
         check_names(operations, ("key", "replaces", "if_exists", "ttl", *OF_EDITS))
-        fields = [*bound_to(replaces, key, if_exists), *self._lifetime(ttl)]
-        return self._add("POST", key, fields, edit=encode_edit(operations))
+        edit = encode_edit(operations)
+        lifetime = [] if edit.is_check and ttl is None else self._lifetime(ttl)
+        return self._add("POST", key, [*bound_to(replaces, key, if_exists), *lifetime], edit=edit)
 
     def increment(
         self, key: Key, path: str, by: int = 1, *, if_exists: bool = False, ttl: Ttl | None = None

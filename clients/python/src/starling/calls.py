@@ -190,8 +190,10 @@ class Calls(Generic[T]):
         self, key: Key, given: Mapping[str, Any], replaces: Entry[Any] = WHATEVER, if_exists: bool = False
     ) -> Steps[Counters]:
         check_names(given, ("key", "replaces", "if_exists", *OF_EDITS, *OF_WRITES))
-        options = self.options.having({name: given.get(name) for name in OF_WRITES})
-        return (yield from self._edit(key, encode_edit(given), bound_to(replaces, key, if_exists), options))
+        edit = encode_edit(given)
+        defaults = self.options._replace(ttl=None) if edit.is_check else self.options
+        options = defaults.having({name: given.get(name) for name in OF_WRITES})
+        return (yield from self._edit(key, edit, bound_to(replaces, key, if_exists), options))
 
     def increment(
         self, key: Key, path: str, by: int, given: Mapping[str, Any], if_exists: bool = False

@@ -12,6 +12,8 @@ from .values import Json
 
 Counters = dict[str, int]
 
+_CHANGES = ("increment", "add", "remove", "set", "delete")
+
 
 class Edit(NamedTuple):
     """An edit that is ready to be sent."""
@@ -19,6 +21,8 @@ class Edit(NamedTuple):
     json: bytes
     incremented: tuple[str, ...]
     has_expect: bool
+    is_check: bool
+    """The edit has `expect`, and changes no field. So the client's default `ttl` does not apply."""
 
     def counters_in(self, response: Any) -> Counters | None:
         """Reads the counters of a response. Returns `None` if the response can't come from a node."""
@@ -41,7 +45,9 @@ def encode_edit(given: Mapping[str, Any]) -> Edit:
     for path, amount in increments.items():
         if not _is_integer(amount):
             raise TypeError(f"the increment of {path!r} must be an integer, not {amount!r}")
-    return Edit(Json().encode(operations), tuple(increments), "expect" in operations)
+    has_expect = "expect" in operations
+    is_check = has_expect and not any(operations.get(name) for name in _CHANGES)
+    return Edit(Json().encode(operations), tuple(increments), has_expect, is_check)
 
 
 def _is_integer(value: Any) -> bool:

@@ -49,7 +49,7 @@ class Conflict(Error):
     keys: Sequence[str] = ()
     """After an atomic batch: the keys whose conditions have failed."""
     field: str | None = None
-    """The path of the `expect` or the bound that has failed. In an atomic batch, the first one."""
+    """The path of the `expect` or the bound that has failed. In a batch, that of the first failure."""
 
 
 class Refused(Error):

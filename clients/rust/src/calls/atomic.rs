@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::awaited;
 use super::batch::{Action, joined, operation_json, results_of};
-use super::edit::{check_key, encode, increment_of};
+use super::edit::{check_key, encode, increment_of, is_check};
 use super::scope::{Condition, Scope};
 use crate::content::Content;
 use crate::entry::Listed;
@@ -63,7 +63,9 @@ impl<F: Format> Atomic<F> {
     pub fn edit(self, key: impl Into<Key>, edit: &impl Serialize) -> Self {
         let ttl = self.scope.options.ttl;
         self.add(Action::Edit, key.into()).amend(|last| {
-            (last.edit, last.ttl) = (Some(encode(edit)?), ttl);
+            let json = encode(edit)?;
+            last.ttl = ttl.filter(|_| !is_check(&json));
+            last.edit = Some(json);
             Ok(())
         })
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use super::awaited;
 use super::scope::{Change, Condition, Scope, stranger};
@@ -31,8 +32,20 @@ pub(super) fn encode(edit: &impl Serialize) -> Result<Bytes, Error> {
     Err(Error::Invalid(r#"an edit is an object, such as {"increment": {"/visits": 1}}"#.into()))
 }
 
+/// Whether an edit has `expect`, and changes no field. The client's default `ttl` does not apply to such a check.
+pub(super) fn is_check(json: &[u8]) -> bool {
+    let Ok(operations) = serde_json::from_slice::<Map<String, Value>>(json) else { return false };
+    let is_condition = |name: &str| ["expect", "at_least", "at_most"].contains(&name);
+    let is_empty = |operands: &Value| {
+        operands.as_object().is_some_and(Map::is_empty)
+            || operands.as_array().is_some_and(Vec::is_empty)
+    };
+    operations.contains_key("expect")
+        && operations.iter().all(|(name, operands)| is_condition(name) || is_empty(operands))
+}
+
 /// The edit that increments one number.
-pub(crate) fn increment_of(path: &str, by: i64) -> serde_json::Value {
+pub(crate) fn increment_of(path: &str, by: i64) -> Value {
     serde_json::json!({"increment": {path: by}})
 }
 
@@ -57,8 +70,12 @@ pub struct Edit {
 }
 
 impl Edit {
-    pub(crate) fn new(scope: Scope, key: Key, edit: &impl Serialize) -> Self {
-        Self { scope, key, json: encode(edit), change: Ok(Change::default()) }
+    pub(crate) fn new(mut scope: Scope, key: Key, edit: &impl Serialize) -> Self {
+        let json = encode(edit);
+        if json.as_deref().is_ok_and(is_check) {
+            scope.options.ttl = None;
+        }
+        Self { scope, key, json, change: Ok(Change::default()) }
     }
 
     call_options!();

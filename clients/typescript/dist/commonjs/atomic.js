@@ -38,10 +38,11 @@ class Atomic {
     }
     edit(key, edit, options = {}) {
         (0, options_js_1.checkOptions)("edit in an atomic batch", options, ["replaces", "ifExists", "ttl"]);
+        const encoded = (0, edits_js_1.encodeEdit)(edit);
         return this.add("POST", key, {
             condition: (0, writing_js_1.conditionOf)(key, options),
-            edit: (0, edits_js_1.encodeEdit)(edit),
-            ttl: options.ttl ?? this.scope.defaults.ttl,
+            edit: encoded,
+            ttl: options.ttl ?? (encoded.isCheck ? undefined : this.scope.defaults.ttl),
         });
     }
     increment(key, path, by = 1, options = {}) {

@@ -30,10 +30,13 @@ function encodeEdit(edit) {
             throw new TypeError(`expect has undefined for ${path}: use null for a missing field`);
         }
     }
+    const changes = [edit.increment, edit.add, edit.remove, edit.set, edit.delete];
+    const isDefined = (operand) => operand !== undefined;
     return {
         json: (0, json_js_1.writeJson)(edit),
         incremented: amounts.map(([path]) => path),
         hasExpect: Boolean(edit.expect),
+        isCheck: Boolean(edit.expect) && !changes.some((it) => Object.values(it ?? {}).some(isDefined)),
     };
 }
 function countersIn(response, { incremented }) {
@@ -64,7 +67,7 @@ async function sendEdit(scope, task, what) {
         path,
         parameters: {
             consistency: options.consistency ?? defaults.consistency,
-            ttl: options.ttl ?? defaults.ttl,
+            ttl: options.ttl ?? (edit.isCheck ? undefined : defaults.ttl),
             timeout: true,
         },
         headers: {

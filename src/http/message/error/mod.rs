@@ -154,7 +154,8 @@ impl Failure {
     /// Adds why each operation of an atomic batch was not done.
     pub fn with_results(mut self, results: Vec<Self>) -> Self {
         self.0.index = results.iter().find_map(|result| result.0.index.clone());
-        self.0.field = results.iter().find_map(|result| result.0.field.clone());
+        let first = results.iter().find(|result| result.code() != Code::NotApplied);
+        self.0.field = first.and_then(|result| result.0.field.clone());
         self.0.results = Some(results);
         self
     }

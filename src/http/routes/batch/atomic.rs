@@ -104,10 +104,11 @@ fn with_place(index: usize) -> impl FnOnce(Failure) -> Failure {
 
 /// The failure of a whole batch, from those of its operations.
 fn refusal_of(refusals: Vec<Failure>) -> Failure {
-    let is_uneditable =
-        |it: &&Failure| ![Code::PreconditionFailed, Code::NotApplied].contains(&it.code());
-    let explains = |it: &&Failure| is_uneditable(it) || it.field().is_some();
-    let failure = match refusals.iter().enumerate().find(|(_, failure)| explains(failure)) {
+    // A later failure may be a consequence of the first one.
+    let first = refusals.iter().enumerate().find(|(_, it)| it.code() != Code::NotApplied);
+    let failure = match first
+        .filter(|(_, it)| it.code() != Code::PreconditionFailed || it.field().is_some())
+    {
         Some((index, failure)) => {
             let place = at_index(index, &failure.detail());
             Failure::new(failure.code(), format!("nothing of the batch was done: {place}"))

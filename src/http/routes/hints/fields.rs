@@ -29,6 +29,10 @@ impl Sample {
         self.values().filter(|value| value.body.len() <= MAX_VALUE_BYTES).filter_map(json_of)
     }
 
+    pub(super) fn has_field(&self, pointer: &str) -> bool {
+        self.searched().any(|json| field_at(json, pointer).is_some())
+    }
+
     /// The strings in a field of the values. An array gives its elements.
     pub(super) fn strings_at(&self, pointer: &str) -> impl Iterator<Item = String> {
         let fields = self.searched().filter_map(move |json| field_at(json, pointer));

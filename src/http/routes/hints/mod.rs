@@ -62,13 +62,21 @@ pub(crate) async fn of_query(
             subject()
         ));
     }
+    let declaration = app.service.bucket(bucket).ok()?.indexes.remove(index)?;
+    let fields = &declaration.fields;
+    if !declaration.prefix.is_empty()
+        && parts.prefix.as_deref() == Some(declaration.prefix.as_bytes())
+    {
+        return Some(format!(
+            "{} already covers only that key prefix. In a query, prefix is the beginning of a field: leave it out",
+            subject()
+        ));
+    }
     if app.service.memory().waiting() > 0 {
         return None;
     }
     let turn =
         app.probe_budget.take((bucket.as_str(), index.as_str(), prefix, conditions.shape()))?;
-    let declaration = app.service.bucket(bucket).ok()?.indexes.remove(index)?;
-    let fields = &declaration.fields;
     let now = Instant::now();
     let deadline = now + PATIENCE.min(list.terms.deadline.saturating_duration_since(now) / 2);
     let terms = RequestOptions { deadline, ..list.terms.clone() };
@@ -77,8 +85,10 @@ pub(crate) async fn of_query(
         if let Some(mismatch) = conditions.find_mismatch(&probes, index, fields).await {
             return Some(format!("{} {mismatch}", subject()));
         }
-        // Require a visible mistake. An index without terms is normal otherwise, as in a job queue that is empty.
-        let mistake = probes.sample(&declaration.prefix).await?.mistake_in(fields.first()?)?;
+        // An index without terms is normal, as in a job queue that is empty. So require a visible mistake, unless the
+        // application relies on the index to refuse duplicates.
+        let why = probes.why_empty(&declaration).await?;
+        let mistake = (why.is_certain || declaration.unique).then_some(why.text)?;
         let hint = format!("no value has a term in {}: {mistake}", subject());
         probes.has_no_terms(index).await.then_some(hint)
     };
@@ -107,12 +117,20 @@ pub(crate) async fn of_declarations(
                 && probes.has_no_terms(name).await
                 && let Some(why) = probes.why_empty(index).await
             {
-                hints.push(format!("no value has a term in index {name} of {bucket}: {why}"));
+                hints
+                    .push(format!("no value has a term in index {name} of {bucket}: {}", why.text));
             }
         }
         (!hints.is_empty()).then(|| hints.join("; "))
     };
     timeout_at(deadline, Box::pin(explain)).await.ok()?
+}
+
+/// The explanation of an index without terms.
+struct WhyEmpty {
+    text: String,
+    /// The values show a mistake. Otherwise the index may just have no values yet.
+    is_certain: bool,
 }
 
 /// The reads for one hint.
@@ -160,23 +178,36 @@ impl<'a> Probes<'a> {
         self.service.find(list, IndexQuery::new(index.clone(), parts).ok()?).await.ok().map(Sample)
     }
 
-    /// Names the likely mistake in an index without terms. `None` if the bucket has no values.
-    async fn why_empty(&self, index: &IndexView) -> Option<String> {
+    /// Explains an index without terms. `None` if the bucket has no values.
+    async fn why_empty(&self, index: &IndexView) -> Option<WhyEmpty> {
         let (field, prefix) = (index.fields.first()?, &index.prefix);
         let sample = self.sample(prefix).await?;
         if !sample.is_empty() {
-            return Some(sample.mistake_in(field).unwrap_or_else(|| {
+            let mistake = sample.mistake_in(field);
+            let guess = || {
                 format!(
                     "{field} is missing or null. Check its spelling, unless values get it later"
                 )
-            }));
+            };
+            return Some(WhyEmpty {
+                is_certain: mistake.is_some(),
+                text: mistake.unwrap_or_else(guess),
+            });
         }
-        let has_other_keys = !prefix.is_empty() && !self.sample("").await?.is_empty();
-        has_other_keys.then(|| {
-            format!(
-                "no key begins with its prefix {prefix:?}. Check its spelling, unless such keys come later"
-            )
-        })
+        if prefix.is_empty() {
+            return None;
+        }
+        // Most mistakes, such as `users/`, `/user`, `User/` and `user/*`, have these letters in common with the keys.
+        let stem: String = prefix.trim_start_matches('/').to_lowercase().chars().take(3).collect();
+        let text = format!("no key begins with its prefix {prefix:?}");
+        if self.sample(&stem).await.is_some_and(|similar| similar.has_field(field)) {
+            let text = format!(
+                "{text}, but similar keys have {field}. Check the prefix: it has no wildcards"
+            );
+            return Some(WhyEmpty { text, is_certain: true });
+        }
+        let text = format!("{text}. Check its spelling, unless such keys come later");
+        (!self.sample("").await?.is_empty()).then_some(WhyEmpty { text, is_certain: false })
     }
 
     /// Reads some values of the keys that also have an index's prefix. `None` if a read fails or finds only deleted keys.

@@ -73,12 +73,16 @@ fn suggest_put(failure: Failure) -> Failure {
 /// Turns a plain write into a document edit. `source` is the edit's JSON. The caller reserves the memory to parse it.
 ///
 /// # Errors
-/// `invalid-request` and `value-too-large`.
+/// `invalid-request`, `invalid-parameter` and `value-too-large`.
 pub fn make_edit(write: &mut Write, source: Bytes) -> Result<(), Failure> {
     let refused = |error: DocumentError| Failure::from(OperationError::from(error));
     if let Content::Value(value) = &mut write.mutation.content {
         (value.content_type, value.body) = (None, source);
-        DocumentEdit::of_value(value).map_err(refused)?;
+        let is_check = DocumentEdit::of_value(value).map_err(refused)?.is_check();
+        if is_check && !matches!(write.lifespan, Lifespan::OfBucket | Lifespan::Kept) {
+            let detail = "an edit that has only conditions writes nothing, so it takes no ttl; leave the ttl out, or also set a field";
+            return Err(Failure::new(Code::InvalidParameter, detail));
+        }
     }
     super::write::refuse_yielding(write)?;
     write.kind = WriteKind::Edit;

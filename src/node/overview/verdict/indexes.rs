@@ -22,7 +22,8 @@ pub fn failed(facts: &Facts) -> Option<Finding> {
             .because(why)
             .advise(
                 "First",
-                "A query fails, and names two such keys. Change or delete one.",
+                "A query fails, and names two such keys. If they may share their values, add --prefix below, so that the \
+                 index leaves them out. Otherwise change or delete one.",
                 Some(format!("starling find {bucket} {name}")),
             )
             .advise(

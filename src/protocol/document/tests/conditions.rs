@@ -54,7 +54,7 @@ fn null_matches_a_missing_field_or_parent_but_no_path_leads_into_an_array() {
     for before in ["", "{}", r#"{"a": {}}"#, r#"{"a": null}"#, r#"{"a": "text"}"#] {
         assert_eq!(outcome(before, absent).unwrap(), "done ", "{before}");
     }
-    assert!(matches!(outcome(r#"{"a": [1]}"#, absent), Err(DocumentError::WrongType { .. })));
+    assert!(matches!(outcome(r#"{"a": [1]}"#, absent), Err(DocumentError::Unreadable(_))));
     assert_eq!(outcome("7", absent), Err(DocumentError::NoObject));
 }
 
@@ -83,6 +83,12 @@ fn a_report_names_the_failed_condition_or_else_a_bound_without_a_field() {
             "done at_least of /m limits nothing, because the value has no such field. Check the spelling of the path",
         ),
         (r#"{"increment": {"/m": 1}, "at_most": {"/m": 5}}"#, "done "),
+        (
+            r#"{"increment": {"/m": -1}, "at_least": {"/m": 0}}"#,
+            "refused the result would be outside at_least of /m, which is missing and counts as 0",
+        ),
+        (r#"{"expect": {"/n": "1"}}"#, "refused /n is an integer, but expect has a string"),
+        (r#"{"expect": {"/n": 1.5}}"#, "refused /n does not have the value in expect"),
     ] {
         assert_eq!(outcome(r#"{"n": 1, "s": "open"}"#, edit).unwrap(), report, "{edit}");
     }

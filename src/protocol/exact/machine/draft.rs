@@ -133,16 +133,10 @@ impl<'a> Draft<'a> {
                 }
                 let edited;
                 (edited, counters) = result.ok_or(OperationFailure::Condition)?;
-                if !edit.is_check() {
-                    (Some(edited), lifespan)
-                } else if lifespan != Lifespan::Kept
-                    && let Some(value) = self.value(&key)
-                {
-                    // A check with a `ttl` is a touch.
-                    (Some(value.rewritten()), lifespan)
-                } else {
+                if edit.is_check() {
                     return Ok((self.checked(before), counters));
                 }
+                (Some(edited), lifespan)
             }
         };
         self.revision += 1;
