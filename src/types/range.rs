@@ -95,6 +95,16 @@ impl KeyRange {
         }
     }
 
+    /// The part of this range that a scan has read when it has passed `last`.
+    #[must_use]
+    pub fn read_through(&self, last: &[u8], order: Order) -> Self {
+        let backwards = match order {
+            Order::Ascending => Order::Descending,
+            Order::Descending => Order::Ascending,
+        };
+        self.left_from(order.behind(last), backwards)
+    }
+
     pub fn is_empty(&self) -> bool {
         self.end.as_ref().is_some_and(|end| *end <= self.start)
     }

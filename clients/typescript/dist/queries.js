@@ -25,8 +25,9 @@ export async function* findKeys(scope, query) {
 export async function findOne(scope, query) {
     checkOptions("findOne", query.options, TAKEN.find);
     for await (const sent of pages(scope, query, { values: "true" }, 1)) {
-        if (sent.keys.length > 0)
-            return (await pageOf(scope, sent)).entries[0];
+        const keys = sent.keys.slice(0, 1);
+        if (keys.length > 0)
+            return (await pageOf(scope, { ...sent, keys })).entries[0];
     }
     return undefined;
 }
@@ -42,6 +43,8 @@ async function* pages(scope, query, wanted, limit = MOST_KEYS) {
         const sent = await ask(scope, { ...query, options }, wanted);
         yield sent;
         cursor = sent.next;
+        // Expired keys use up the limit, so small pages could stay empty for long.
+        limit = Math.min(10 * limit, MOST_KEYS);
     } while (cursor !== null);
 }
 async function ask(scope, query, wanted) {

@@ -56,7 +56,8 @@ export async function findOne<T extends V, V>(
 ): Promise<Entry<T> | undefined> {
   checkOptions("findOne", query.options, TAKEN.find);
   for await (const sent of pages(scope, query, { values: "true" }, 1)) {
-    if (sent.keys.length > 0) return (await pageOf(scope, sent)).entries[0];
+    const keys = sent.keys.slice(0, 1);
+    if (keys.length > 0) return (await pageOf(scope, { ...sent, keys })).entries[0];
   }
   return undefined;
 }
@@ -84,6 +85,8 @@ async function* pages<T, V>(
     const sent: SentPage = await ask(scope, { ...query, options }, wanted);
     yield sent;
     cursor = sent.next;
+    // Expired keys use up the limit, so small pages could stay empty for long.
+    limit = Math.min(10 * limit, MOST_KEYS);
   } while (cursor !== null);
 }
 

@@ -54,8 +54,8 @@ impl StateCopy<'_> {
         Ok(page_of(keys, IndexPageEnd::Read(last.map(|(position, _)| position.clone()))))
     }
 
-    /// Counts the first keys in a range of an index, from one snapshot. The page names some of those keys whose values
-    /// have expired. The count is right only if it names none.
+    /// Counts the first keys in a range of an index, from one snapshot. The page names those whose values have
+    /// expired, and ends early if they are many. The count is right only if it names none.
     pub async fn count(
         self,
         range: &IndexRange,
@@ -66,25 +66,25 @@ impl StateCopy<'_> {
         if let Some(end) = self.why_unready(&*snapshot, range).await? {
             return Ok(page_of(Vec::new(), end));
         }
-        let (mut entries, limit) = self.index_entries(&*snapshot, range, limit + 1).await?;
-        let has_more = entries.len() > limit;
-        entries.truncate(limit);
-        let last = entries.last().filter(|_| has_more).map(|(position, _)| position.clone());
-        let end = IndexPageEnd::Counted(entries.len() as u32, last);
-
+        let (entries, limit) = self.index_entries(&*snapshot, range, limit + 1).await?;
         let candidates = self.expired_keys(&*snapshot, now_ms).await?;
-        let mut expired = Vec::new();
-        for (_, key) in entries {
-            if expired.len() < MAX_EXPIRED
-                && candidates.as_ref().is_none_or(|all| all.contains(&key))
+        let (mut expired, mut count) = (Vec::new(), 0);
+        for (_, key) in entries.iter().take(limit) {
+            if expired.len() == MAX_EXPIRED {
+                break;
+            }
+            count += 1;
+            if candidates.as_ref().is_none_or(|all| all.contains(key))
                 && let Some(StateRow::Key(head)) =
                     self.row_in(&*snapshot, RowName::Key(key.clone())).await?
                 && head.has_expired(now_ms)
             {
-                expired.push((key, KeyState { head, value: None }));
+                expired.push((key.clone(), KeyState { head, value: None }));
             }
         }
-        Ok(page_of(expired, end))
+        let last = entries[..count].last().filter(|_| count < entries.len());
+        let last = last.map(|(position, _)| position.clone());
+        Ok(page_of(expired, IndexPageEnd::Counted(count as u32, last)))
     }
 
     /// The keys of the whole bucket whose values have expired; `None` if they are too many for one scan.

@@ -15,14 +15,15 @@ use crate::memory::{Growing, SMALL_BYTES};
 use crate::peers::calls::CallOptions;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{
-    ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, QueriedKeys, Refusal, Relayed,
+    ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, IndexPageEnd, IndexRange,
+    QueriedKeys, Refusal, Relayed,
 };
 use starling_protocol::exact::{Dated, KeyState, MemberId, Work};
 use starling_protocol::operation::Acks;
 use starling_storage::ScanLimit;
 use starling_types::{ERAS_SINCE, Key};
 
-/// The most expired values that a read removes with one command. The page of a count can have many more.
+/// The most expired values that a read removes with one command.
 pub(super) const MAX_EXPIRED: usize = 1_000;
 
 impl Exact {
@@ -119,7 +120,9 @@ impl Exact {
         let now_ms = self.runtime.shared_ms();
         let is_trusted = self.runtime.instruments.has(PlantedBug::LeaderReadsAlone)
             && member.view.borrow().leader == Some(member.id);
+        let mut shortened: Option<(ExactQuery, Bytes)> = None;
         loop {
+            let query = shortened.as_ref().map_or(query, |(shorter, _)| shorter);
             if !is_trusted {
                 let (reader, confirmed) = oneshot::channel();
                 member.notify(MemberEvent::Confirm(reader));
@@ -132,9 +135,12 @@ impl Exact {
                     .wait_for(|view| view.head.applied.index >= index || view.end.is_some())
                     .await;
             }
-            let page = self.read_within_memory(member, query, now_ms, terms).await?;
+            let mut page = self.read_within_memory(member, query, now_ms, terms).await?;
             let mut expired = expired_in(&page, now_ms);
             if expired.is_empty() {
+                if let Some(IndexPageEnd::Counted(_, last @ None)) = &mut page.index_end {
+                    *last = shortened.map(|(_, last)| last);
+                }
                 // Report exactly a majority, because the leadership check waits for no further responses.
                 let (got, n) = (
                     member.view.borrow().head.members.majority(),
@@ -143,6 +149,7 @@ impl Exact {
                 let got = got.min(n);
                 return Some(ExactAnswer::of_read(page, Acks { got, required: got, n }));
             }
+            let shorter = count_ending_with(&page, query);
             drop(page);
             // Scan beyond the requested page, so that one log entry removes many expired values instead of a few.
             if matches!(query.keys, QueriedKeys::Range(..) | QueriedKeys::Indexed(_)) {
@@ -152,6 +159,7 @@ impl Exact {
             }
             expired.truncate(MAX_EXPIRED);
             matches!(member.propose(Work::Tidy(expired)).await, ExactAnswer::Taken).then_some(())?;
+            shortened = shorter.or(shortened);
         }
     }
 
@@ -254,6 +262,19 @@ fn page_within_memory(mut keys: Vec<(Key, KeyState)>, has_more: bool) -> ExactPa
         has_room
     });
     ExactPage { has_more: has_more || keys.len() < count, keys, ..ExactPage::default() }
+}
+
+/// The count that ends where `page` does, and that position. Without this end, each removal would bring further expired
+/// values into the page, and one request would have to remove them all.
+fn count_ending_with(page: &ExactPage, query: &ExactQuery) -> Option<(ExactQuery, Bytes)> {
+    let (QueriedKeys::Counted(range), Some(IndexPageEnd::Counted(_, Some(last)))) =
+        (&query.keys, &page.index_end)
+    else {
+        return None;
+    };
+    let positions = range.positions.read_through(last, range.order);
+    let keys = QueriedKeys::Counted(IndexRange { positions, ..range.clone() });
+    Some((ExactQuery { keys, ..query.clone() }, last.clone()))
 }
 
 fn expired_in(page: &ExactPage, now_ms: u64) -> Vec<Dated> {

@@ -43,10 +43,16 @@ class Query(Generic[T]):
         return [key_in(item) for item in page["keys"]], page["next"]
 
     def first(self) -> Steps[Present[T] | None]:
-        page = yield from self.page(None, limit=1)
-        while not page.entries and page.next is not None:
-            page = yield from self.page(page.next, limit=1)
-        return next(iter(page), None)
+        """Pages grow while they are empty, because expired keys use up their limit."""
+        cursor: str | None = None
+        limit = 1
+        while True:
+            page = yield from self._ask(cursor, f"&values=true&limit={limit}")
+            if page["keys"]:
+                return listed_entry(page["keys"][0], None, self._calls.values)
+            if page["next"] is None:
+                return None
+            cursor, limit = page["next"], min(10 * limit, _MOST_KEYS)
 
     def count(self) -> Steps[int]:
         return add_up(lambda cursor: self._send(cursor, "&count=true", work=None), self._calls.sender.hints)

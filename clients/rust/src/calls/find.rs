@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::awaited;
 use super::count::Count;
-use super::list::{Keys, List, Page, PageOf};
+use super::list::{Keys, List, MOST_KEYS, Page, PageOf};
 use crate::exact::{is_none, refuse_non_finite};
 use crate::key::{ENCODED, check_name};
 use crate::{Entry, Error, Format, Key};
@@ -165,9 +165,18 @@ impl<F: Format> FindOne<F> {
     }
 
     async fn run(self) -> Result<Option<Entry<F::Value>>, Error> {
-        let mut list = List::new(self.0);
-        list.page = list.page.limit(1);
-        list.next().await
+        let (mut asked, mut limit) = (self.0, 1);
+        loop {
+            asked = asked.limit(limit);
+            let page = asked.fetch().await?;
+            let first = page.entries.into_iter().next();
+            if first.is_some() || page.next.is_none() {
+                return first.transpose();
+            }
+            asked = asked.cursor(page.next);
+            // Expired keys use up the limit, so small pages could stay empty for long.
+            limit = (10 * limit).min(MOST_KEYS);
+        }
     }
 
     fn page(&mut self) -> &mut PageOf<F> {

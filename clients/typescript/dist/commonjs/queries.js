@@ -27,8 +27,9 @@ async function* findKeys(scope, query) {
 async function findOne(scope, query) {
     (0, options_js_1.checkOptions)("findOne", query.options, options_js_1.TAKEN.find);
     for await (const sent of pages(scope, query, { values: "true" }, 1)) {
-        if (sent.keys.length > 0)
-            return (await (0, lists_js_1.pageOf)(scope, sent)).entries[0];
+        const keys = sent.keys.slice(0, 1);
+        if (keys.length > 0)
+            return (await (0, lists_js_1.pageOf)(scope, { ...sent, keys })).entries[0];
     }
     return undefined;
 }
@@ -43,6 +44,7 @@ async function* pages(scope, query, wanted, limit = lists_js_1.MOST_KEYS) {
         const sent = await ask(scope, { ...query, options }, wanted);
         yield sent;
         cursor = sent.next;
+        limit = Math.min(10 * limit, lists_js_1.MOST_KEYS);
     } while (cursor !== null);
 }
 async function ask(scope, query, wanted) {

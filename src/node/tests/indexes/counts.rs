@@ -68,11 +68,15 @@ async fn a_count_agrees_with_the_list_in_every_kind_of_bucket_and_before_an_upgr
 #[tokio::test(start_paused = true)]
 async fn a_leader_counts_no_value_that_has_expired_this_moment() {
     // The greater number is more than one scan for expired values returns.
-    for expiring in [3, 4_200] {
+    for (expiring, order) in
+        [(3, Order::Ascending), (4_200, Order::Ascending), (4_200, Order::Descending)]
+    {
         let world = started(World::new(3).without_clock_votes()).await;
         patch(&world, json!({"exact": true})).await.expect("it is empty");
         declare(&world, false).await;
-        put(&world, "stays", json!(1)).await;
+        for key in ["!", "2500 stays", "stays"] {
+            put(&world, key, json!(1)).await;
+        }
         let write = |number: usize| {
             let mut request =
                 world.put(1, &path("b", &number.to_string()), r#"{"t": 1}"#).level(Level::Quorum);
@@ -80,11 +84,18 @@ async fn a_leader_counts_no_value_that_has_expired_this_moment() {
             request.ok()
         };
         join_all((0..expiring).map(write)).await;
-        let all = || first_page(10_000, Order::Ascending);
-        assert_eq!(count(&world, all(), Some("[1]")).await, expiring + 1);
+        let all = || first_page(10_000, order);
+        assert_eq!(count(&world, all(), Some("[1]")).await, expiring + 3);
         for node in 1..=3 {
             world.clock(node).set_ahead(3_601_000);
         }
-        assert_eq!(count(&world, all(), Some("[1]")).await, 1);
+        let first = List { is_count: true, with_values: false, ..all() };
+        let first = page(&world, 2, first, "[1]").await.expect("a page");
+        assert_eq!(first.next.is_some(), expiring > 1_000, "a request removes only some values");
+        let rest = match first.next {
+            Some(_) => count(&world, List { cursor: first.next, ..all() }, Some("[1]")).await,
+            None => 0,
+        };
+        assert_eq!(first.counted + rest, 3);
     }
 }
