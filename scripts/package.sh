@@ -57,6 +57,7 @@ lay_out() {
     (cd "$ROOT" && cp -r --parents --no-preserve=mode \
         README.md CHANGELOG.md SECURITY.md docs config deploy/{prometheus,grafana} "$docs")
     install -m 0644 "$ROOT/LICENSE" "$docs/copyright"
+    python3 "$ROOT/scripts/notices.py" >"$docs/THIRD-PARTY-NOTICES"
     install -m 0644 -t "$docs" "$ROOT"/deploy/systemd/{starling.toml,history.env}
 }
 
@@ -121,7 +122,8 @@ fi
 BINARY="$(realpath -m "$BINARY")"
 VERSION="$("$BINARY" --version </dev/null 2>/dev/null | sed -n 's/^starling //p')" || true
 [[ -n "$VERSION" ]] || die "$BINARY is not a binary of starling that runs on this machine"
-ensure_packages binutils dpkg-dev
+ensure_packages binutils dpkg-dev python3
+ensure_rust
 
 mkdir -p "$FOLDER"
 umask 022
