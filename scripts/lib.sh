@@ -16,6 +16,8 @@ export PATH="/usr/lib/ccache:$TOOLS_DIR/bin:$HOME/.cargo/bin:$PATH"
 readonly BUILD_PACKAGES=(g++ make clang libclang-dev ccache pkg-config curl git ca-certificates python3)
 # The memory that a compiler needs for a large crate, or for a unit of RocksDB.
 readonly JOB_MIB=2200
+# The glibc version of RHEL 9, the oldest system that the packages support.
+readonly OLDEST_GLIBC=2.34
 
 say() { printf '%s\n' "$*"; }
 heading() { printf '\n== %s\n' "$*"; }
@@ -240,6 +242,23 @@ build() {
     (cd "$ROOT" && cargo build --locked "${flags[@]}" --package starling --bin starling) | "$ROOT/scripts/build_progress.py"
     # shellcheck disable=SC2034 # for the script that sources this
     BINARY="$CARGO_TARGET_DIR/$folder/starling"
+}
+
+# is_portable BINARY: whether the binary starts on RHEL 9. If not, it prints the reasons.
+is_portable() {
+    local headers glibc status=0
+    headers="$(objdump -p "$1")" || die "can't read the headers of $1"
+    glibc="$(sed -n 's/GLIBC_ABI_DT_RELR/GLIBC_2.36/; s/.* GLIBC_\([0-9.]*\)$/\1/p' <<<"$headers" | sort -V | tail -n1)"
+    if ! version_at_least "$OLDEST_GLIBC" "$glibc"; then
+        say "warning: this binary needs glibc $glibc, so it does not start on RHEL 9, which has $OLDEST_GLIBC. Build it on Debian 12" >&2
+        status=1
+    fi
+    if grep -q 'NEEDED *libstdc++' <<<"$headers"; then
+        say "warning: this binary needs a shared libstdc++, so it may not start on older systems. A clean build with the profile" \
+            "\"dist\" links it statically, if libstdc++.a is installed and CXX is not set" >&2
+        status=1
+    fi
+    return $status
 }
 
 # Fetches a URL of a local node; fails on any status but success.

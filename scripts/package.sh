@@ -5,14 +5,12 @@ shopt -s inherit_errexit
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-# The glibc version of Debian 12.
-readonly OLDEST_GLIBC=2.36
-
 usage() {
     cat <<USAGE
 Usage: scripts/package.sh [--binary FILE] [FOLDER]
 
 Writes starling_VERSION_ARCH.deb and starling-VERSION-linux-ARCH.tar.gz into FOLDER (packages/ in the clone).
+On a system without apt, it writes only the tarball. It warns if the binary needs a glibc newer than $OLDEST_GLIBC, or a shared libstdc++.
 
   --binary FILE  package this binary, such as that of scripts/release.sh. Default: build one with the profile "dist"
 
@@ -59,13 +57,6 @@ lay_out() {
     install -m 0644 "$ROOT/LICENSE" "$docs/copyright"
     python3 "$ROOT/scripts/notices.py" >"$docs/THIRD-PARTY-NOTICES"
     install -m 0644 -t "$docs" "$ROOT"/deploy/systemd/{starling.toml,history.env}
-}
-
-warn_of_newer_glibc() {
-    local needed
-    needed="$(objdump -p "$BINARY" | sed -n 's/.* GLIBC_\([0-9.]*\)$/\1/p' | sort -V | tail -n1)"
-    version_at_least "$OLDEST_GLIBC" "$needed" ||
-        say "warning: this binary needs glibc $needed, so it does not run on Debian 12. Build it on Debian 12 for that" >&2
 }
 
 make_tarball() {
@@ -122,7 +113,7 @@ fi
 BINARY="$(realpath -m "$BINARY")"
 VERSION="$("$BINARY" --version </dev/null 2>/dev/null | sed -n 's/^starling //p')" || true
 [[ -n "$VERSION" ]] || die "$BINARY is not a binary of starling that runs on this machine"
-ensure_packages binutils dpkg-dev python3
+ensure_packages binutils python3
 ensure_rust
 
 mkdir -p "$FOLDER"
@@ -131,7 +122,12 @@ WORK="$(mktemp -d)"
 trap 'rm -rf "$WORK"' EXIT
 TREE="$WORK/starling"
 
-warn_of_newer_glibc
+is_portable "$BINARY" || true
 lay_out "$TREE/usr"
 make_tarball
-make_deb
+if command -v apt-get >/dev/null; then
+    ensure_packages dpkg-dev
+    make_deb
+else
+    say "this system has no apt, so there is no Debian package" >&2
+fi
