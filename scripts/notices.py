@@ -119,7 +119,7 @@ def crate_components(crate: Crate, apache: str) -> Iterator[Component]:
         files.add(folder / crate["license_file"])
     texts = [text for text in map(read, sorted(files)) if text.strip()]
     if not crate["license_file"] and not any(path.parent == folder for path in files):
-        # The text of Apache-2.0 names no copyright holder, so any copy of it will do. That is not true of MIT.
+        # Unlike MIT, the text of Apache-2.0 names no copyright holder, so any copy of it will do.
         if " AND " in licence or "Apache-2.0" not in re.split(" OR |/", licence):
             texts = []
         else:
