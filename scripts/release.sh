@@ -12,7 +12,7 @@ usage() {
     cat <<USAGE
 Usage: scripts/release.sh [FILE]
 
-Builds starling twice, with a minute of load on three nodes in between, and writes the binary to FILE
+Builds starling twice, with a few minutes of load on three nodes in between, and writes the binary to FILE
 ($TARGET/dist/starling). Quorum writes and reads cost it a tenth to a fifth
 less than a build with the profile "dist" alone. Takes more than half an hour on 2 cores, and longer the first
 time, for RocksDB.
@@ -30,8 +30,8 @@ esac
 # everything.
 build_with() {
     local build=(build --locked --profile dist --bin starling --target-dir "$TARGET")
-    if [[ -n "${RUSTFLAGS:-}" ]]; then
-        # RUSTFLAGS overrides the flags in .cargo/config.toml.
+    if [[ -n "${RUSTFLAGS+set}" ]]; then
+        # RUSTFLAGS overrides the flags in .cargo/config.toml and in --config, even if it is empty.
         (cd "$ROOT" && RUSTFLAGS="$RUSTFLAGS $*" cargo "${build[@]}")
     else
         (cd "$ROOT" && cargo --config "target.$HOST.rustflags = [$(printf '"%s",' "$@")]" "${build[@]}")
@@ -46,9 +46,6 @@ if [[ ! -x "$PROFDATA" ]]; then
     rustup component add llvm-tools || die "can't get llvm-profdata from rustup: install it, and set LLVM_PROFDATA"
 fi
 
-mkdir -p "$CACHE_DIR"
-WORK="$(mktemp -d "$CACHE_DIR/release.XXXXXX")"
-trap 'rm -rf "$WORK"' EXIT
 # Use a fixed path, because a changed path rebuilds everything.
 readonly PROFILE="$TARGET/starling.profdata"
 
@@ -57,8 +54,7 @@ build_with "-Cprofile-generate=$TARGET/counts"
 rm -rf "$TARGET/counts"
 heading "load"
 # Without LLVM_PROFILE_FILE, starling skips the exit handler that writes the counts.
-LLVM_PROFILE_FILE="$TARGET/counts/%m.profraw" \
-    CLUSTER_BINARY="$TARGET/dist/starling" LOAD_SECONDS=2 "$ROOT/scripts/load.sh" "$WORK/report"
+LLVM_PROFILE_FILE="$TARGET/counts/%m.profraw" "$ROOT/scripts/training-load.sh" "$TARGET/dist/starling"
 "$PROFDATA" merge -o "$PROFILE" "$TARGET/counts"
 heading "the build with the profile"
 # Functions that don't match the profile are compiled without it, which needs no warning.
