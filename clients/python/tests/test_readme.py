@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from .cluster import Cluster
-from .test_packaging import assert_installs
+from .test_packaging import PACKAGE, assert_installs, pip
 
 ROOT = Path(__file__).parents[3]
 README = (ROOT / "clients" / "python" / "README.md").read_text(encoding="utf-8")
@@ -45,6 +45,8 @@ def test_python_blocks_print_what_follows_them(cluster: Cluster, page: str) -> N
 
 def test_the_command_installs_the_client_outside_of_the_checkout(tmp_path: Path) -> None:
     (commands,) = [code for language, code in BLOCKS if language == "bash"]
-    pip, install, folder = commands.splitlines()[-1].split()
-    assert (pip, install) == ("pip", "install")
-    assert_installs(ROOT / folder, tmp_path)
+    *command, pattern = commands.splitlines()[-1].split()
+    assert command == ["pip", "install"]
+    pip("wheel", PACKAGE, cwd=tmp_path)
+    (wheel,) = tmp_path.glob(pattern)
+    assert_installs(wheel, tmp_path)
