@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Checks how scripts/test.sh and .ci/run choose and report steps, and what scripts/lib.sh does on a system without apt.
+# Checks how scripts/test.sh and .ci/run choose and report steps, what scripts/lib.sh does on a system without apt,
+# and how the release scripts link and test a binary.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
@@ -64,6 +65,54 @@ git -C "$ROOT" -c core.autocrlf=true checkout-index --all --prefix "$WORK/window
 git -C "$ROOT" -c core.autocrlf=false checkout-index --all --prefix "$WORK/linux/"
 expect 0 '' diff --recursive --brief "$WORK"/{windows,linux}
 rm -r "$WORK"/{windows,linux}
+
+# link_as OPT_LEVEL: compiles and links a C++ program as cargo does RocksDB, runs it, and checks what it needs.
+link_as() (
+    export CARGO_CFG_TARGET_OS=linux CARGO_CFG_TARGET_ENV=gnu OPT_LEVEL="$1" OUT_DIR="$WORK/linked-$1"
+    mkdir -p "$OUT_DIR/rocksdb/db"
+    cd "$OUT_DIR"
+    say '#include <random>'$'\n''int main() { std::random_device()(); }' >rocksdb/db/c.cc
+    "$ROOT/scripts/cxx.sh" -o c.o -c rocksdb/db/c.cc && cc c.o -L . -lstdc++ -o program && ./program && is_portable program
+)
+ensure_packages g++
+expect 1 '*needs a shared libstdc++*' link_as 0
+# On a newer system, libstdc++.a needs more of its glibc.
+if version_at_least 2.36 "$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)"; then
+    expect 0 '' link_as 3
+fi
+
+# release_with HEADERS TEST_STATUS ARGUMENT...: runs a copy of release-files.sh that builds nothing, and lists its folder.
+# HEADERS is the output of objdump for the binary.
+release_with() {
+    local copy status=0
+    copy="$(mktemp -d -p "$WORK")"
+    mkdir -p "$copy"/{scripts,starling/bin}
+    git init --quiet "$copy"
+    cp "$ROOT"/scripts/{release-files,lib}.sh "$copy/scripts"
+    say "apt-get() { :; }; objdump() { say '$1'; }" >>"$copy/scripts/lib.sh"
+    say 'echo starling 1.0.0' >"$copy/starling/bin/starling"
+    say "mkdir \$1" >"$copy/scripts/package-clients.sh"
+    say "tar -czf \$3/starling-1.0.0-linux.tar.gz starling" >"$copy/scripts/package.sh"
+    say "echo \"tested \$TEST_BINARY and \$(ls \$TEST_PACKAGES/*.gz): \$*\"; exit $2" >"$copy/scripts/test.sh"
+    chmod +x "$copy"/scripts/* "$copy/starling/bin/starling"
+    "$copy/scripts/release-files.sh" --binary "$copy/starling/bin/starling" "${@:3}" || status=$?
+    say "files: $(find "$copy/packages" -type f | wc -l)"
+    return $status
+}
+expect 0 '*tested */unpacked/bin/starling and *.tar.gz: packages processors limits chaos*files: 2' release_with ' GLIBC_2.34' 0
+RUSTFLAGS="" expect 0 '*chaos --without processors*files: 2' release_with ' GLIBC_2.4' 0
+expect 1 '*has failed its tests*files: 0' release_with ' GLIBC_2.34' 1
+expect 1 '*needs glibc 2.35*files: 0' release_with ' GLIBC_2.35' 0
+expect 1 '*needs a shared libstdc++*files: 0' release_with ' NEEDED libstdc++.so.6' 0
+expect 0 '*files: 2' release_with ' NEEDED libstdc++.so.6' 1 --untested
+
+# A copy of release.sh, whose cargo only prints RUSTFLAGS.
+mkdir -p "$WORK/guided/scripts"
+cp "$ROOT"/scripts/{release,lib}.sh "$WORK/guided/scripts"
+ln -s "$(type -P true)" "$WORK/guided/scripts/training-load.sh"
+say "CACHE_DIR=$WORK/guided; ensure_build_tools() { :; }; rustc() { :; }; cargo() { printenv RUSTFLAGS; }" >>"$WORK/guided/scripts/lib.sh"
+expect 0 '*-Cprofile-generate=*-Cprofile-use=*' env RUSTFLAGS= LLVM_PROFDATA="$(type -P true)" "$WORK/guided/scripts/release.sh"
+rm -rf "$WORK"/{guided,linked-*,tmp.*}
 
 # A copy of test.sh, with steps that take no time.
 mkdir -p "$WORK/scripts" "$WORK/tests/checks"
