@@ -16,13 +16,12 @@ mod ring_change;
 mod stored;
 mod table;
 mod together;
-mod topology;
 
 use anyhow::Context as _;
 
 type Scenario = fn() -> anyhow::Result<()>;
 
-const SCENARIOS: [(&str, Scenario); 11] = [
+const SCENARIOS: [(&str, Scenario); 10] = [
     ("cluster", rates::of_three_nodes),
     ("node", rates::of_one_node),
     ("http", rates::of_a_bare_hop),
@@ -31,7 +30,6 @@ const SCENARIOS: [(&str, Scenario); 11] = [
     ("growth", growth::main),
     ("overload", overload::main),
     ("join", join::main),
-    ("topology", topology::main),
     ("hints", hints::main),
     ("repair", repair::main),
 ];

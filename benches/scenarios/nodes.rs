@@ -123,14 +123,6 @@ impl Cluster {
         self.folder.path().join(format!("node-{index}/data"))
     }
 
-    /// Deletes a node's data directory.
-    ///
-    /// # Errors
-    /// If the deletion fails.
-    pub fn wipe_node(&self, index: usize) -> anyhow::Result<()> {
-        Ok(std::fs::remove_dir_all(self.data_of(index))?)
-    }
-
     /// Restarts a stopped node, and waits until it is ready.
     ///
     /// # Errors
