@@ -17,7 +17,7 @@ mkdir -p "$CACHE_DIR"
 WORK="$(mktemp -d "$CACHE_DIR/training.XXXXXX")"
 export CLUSTER_BINARY CLUSTER_DIR="$WORK/cluster" CLUSTER_BASE_PORT="${CLUSTER_BASE_PORT:-7570}"
 export LOAD_SECONDS="${LOAD_SECONDS:-2}" LOAD_KEYS="${LOAD_KEYS:-10000}"
-readonly INDEX_QUERIES=$((100 * LOAD_SECONDS))
+readonly INDEX_QUERIES=200
 
 stop_cluster() {
     [[ -d "$CLUSTER_DIR" ]] || return 0
@@ -35,7 +35,7 @@ starling() {
 # load BUCKET WORKLOAD ARGUMENT...
 load() {
     say "$1: $2"
-    starling bench --bucket "$1" --keys "$LOAD_KEYS" --connections 16 --warm-up 0 --duration "$LOAD_SECONDS" "${@:2}"
+    starling bench --bucket "$1" --keys "$LOAD_KEYS" --warm-up 0 --duration "$LOAD_SECONDS" "${@:2}"
 }
 
 # train SCHEME CURL_ARGUMENT...: puts all kinds of load on the running cluster.
@@ -47,7 +47,7 @@ train() {
     starling index create indexed by-term /term
 
     for bucket in plain exact; do
-        load "$bucket" mixed
+        load "$bucket" mixed --connections 16
         load "$bucket" batch --connections 4
         load "$bucket" batch-read --connections 4 --no-load
     done
