@@ -874,7 +874,7 @@ tests:
                 time, and an older write can win in buckets that use `lww`.
               runbook_url: docs/alerts.md#starlingsiteclockwrong
 
-  - name: A history falls behind, but a short first copy or a follower that waits does not count
+  - name: A history falls behind, but a short first copy or a recorder that waits does not count
     interval: 1m
     input_series:
       - {series: 'up{job="starling-history",instance="a:7069"}', values: 1x20}
@@ -893,10 +893,10 @@ tests:
           - exp_labels: {severity: ticket, job: starling-history, instance: "a:7069", bucket: carts}
             exp_annotations:
               summary: The history of the bucket carts is 12m 0s behind
-              description: Read the log of the follower a:7069. Newer writes can't be restored or undone.
+              description: Read the log of the recorder a:7069. Newer writes can't be restored or undone.
               runbook_url: docs/alerts.md#starlinghistorybehind
 
-  - name: Followers are down, follow no bucket or restart, and no alert of the nodes fires
+  - name: Recorders are down, follow no bucket or restart, and no alert of the nodes fires
     interval: 1m
     input_series:
       - {series: 'up{job="starling",instance="node-1:7070"}', values: 1x120}
@@ -916,11 +916,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: starling-history, instance: "down:7069"}
             exp_annotations:
-              summary: The follower down:7069 does not respond
+              summary: The recorder down:7069 does not respond
               description: Read its log with `journalctl -u starling-history`.
               runbook_url: docs/alerts.md#starlinghistorystopped
           - exp_labels: {severity: ticket, job: starling-history, instance: "idle:7069"}
             exp_annotations:
-              summary: The follower idle:7069 follows no bucket
+              summary: The recorder idle:7069 follows no bucket
               description: Read its log with `journalctl -u starling-history`.
               runbook_url: docs/alerts.md#starlinghistorystopped

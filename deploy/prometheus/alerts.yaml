@@ -3,7 +3,7 @@
 #
 # The rules expect the nodes in a job called `starling`. If one Prometheus watches several clusters, give
 # the nodes of each a label `cluster`: prometheus.yaml shows both.
-# Followers (`starling backup follow`) belong in a job called `starling-history`.
+# Recorders (`starling backup follow`) belong in a job called `starling-history`.
 groups:
   - name: starling-nodes
     rules:
@@ -517,7 +517,7 @@ groups:
             time, and an older write can win in buckets that use `lww`.
           runbook_url: docs/alerts.md#starlingsiteclockwrong
 
-  # Each follower counts by itself, because two followers may write to different targets.
+  # Each recorder counts by itself, because two recorders may write to different targets.
   - name: starling-history
     rules:
       - alert: StarlingHistoryBehind
@@ -527,7 +527,7 @@ groups:
           severity: ticket
         annotations:
           summary: "The history of the bucket {{ $labels.bucket }} is {{ $value | humanizeDuration }} behind"
-          description: "Read the log of the follower {{ $labels.instance }}. Newer writes can't be restored or undone."
+          description: "Read the log of the recorder {{ $labels.instance }}. Newer writes can't be restored or undone."
           runbook_url: docs/alerts.md#starlinghistorybehind
 
       - alert: StarlingHistoryStopped
@@ -536,6 +536,6 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "The follower {{ $labels.instance }} {{ if eq $value 0.0 }}does not respond{{ else }}follows no bucket{{ end }}"
+          summary: "The recorder {{ $labels.instance }} {{ if eq $value 0.0 }}does not respond{{ else }}follows no bucket{{ end }}"
           description: Read its log with `journalctl -u starling-history`.
           runbook_url: docs/alerts.md#starlinghistorystopped

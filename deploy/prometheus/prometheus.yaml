@@ -33,7 +33,7 @@ scrape_configs:
           cluster: local
 
   # Every `starling backup follow --metrics HOST:PORT`, also those that wait. The alert rules expect this job name.
-  # A follower serves plain HTTP, and needs no token. Without targets, the job causes no alert.
+  # A recorder serves plain HTTP, and needs no token. Without targets, the job causes no alert.
   - job_name: starling-history
     static_configs:
       - targets: []  # such as ["127.0.0.1:7069"]

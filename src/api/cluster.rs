@@ -61,7 +61,7 @@ pub struct ClusterView {
     /// The last complete backup; null if the cluster knows of none.
     #[serde(default)]
     pub last_backup: Option<LastBackupView>,
-    /// The histories that followers have reported. `null` if there are none.
+    /// The histories that recorders have reported. `null` if there are none.
     #[serde(default)]
     pub history: Option<HistoryView>,
     /// The responding node's time, in RFC 3339 format. This clock decides when values expire.

@@ -100,13 +100,13 @@ impl<'a> Claims<'a> {
         };
         anyhow::ensure!(
             note.with_file_name("").exists(),
-            "the history has vanished from {}. Mount its disk again, or restart the follower to begin a new history",
+            "the history has vanished from {}. Mount its disk again, or restart the recorder to begin a new history",
             self.target.name
         );
         if self.term().is_some() {
             self.distrust();
             anyhow::bail!(
-                "{} has other files now, so the follower reads it again",
+                "{} has other files now, so the recorder reads it again",
                 self.target.name
             );
         }

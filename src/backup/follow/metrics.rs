@@ -102,7 +102,7 @@ impl FollowerMetrics {
         );
         registry.register(
             "buckets",
-            "The buckets that this follower follows or waits for",
+            "The buckets that this recorder follows or waits for",
             self.buckets.clone(),
         );
         registry.register(
@@ -121,7 +121,7 @@ impl FollowerMetrics {
                 .body(self.encode()),
             _ => Response::builder()
                 .status(StatusCode::NOT_FOUND)
-                .body("a follower serves only /metrics\n".into()),
+                .body("a recorder serves only /metrics\n".into()),
         }
     }
 

@@ -169,7 +169,7 @@ impl<'a> Follower<'a> {
                 events.tell(
                     "waiting",
                     None,
-                    "the same follower runs on this machine; this one takes over when it ends",
+                    "the same recorder runs on this machine; this one takes over when it ends",
                 );
             }
             sleep(TICK).await;
@@ -219,7 +219,7 @@ impl<'a> Follower<'a> {
         drop(timeout(LAST_NOTE, self.claims.give_up()).await);
         ensure!(
             is_stored,
-            "the target has not taken the last changes; the next follower fetches their keys again"
+            "the target has not taken the last changes; the next recorder fetches their keys again"
         );
         Ok(other)
     }
@@ -283,7 +283,7 @@ impl<'a> Follower<'a> {
                     self.events.tell(
                         "waiting",
                         Some(bucket),
-                        "another follower has it; this one takes over when that one ends",
+                        "another recorder has it; this one takes over when that one ends",
                     );
                 }
                 awaited = taken;

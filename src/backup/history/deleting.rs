@@ -78,7 +78,7 @@ impl History<'_> {
         }
         note!(
             self.target,
-            "checking for up to {} whether a follower still writes this history",
+            "checking for up to {} whether a recorder still writes this history",
             span(DEAD_AFTER.as_secs())
         );
         let until = Instant::now() + DEAD_AFTER;
@@ -90,7 +90,7 @@ impl History<'_> {
             }
             ensure!(
                 note == first,
-                "nothing was deleted, because a follower writes the history of {bucket}. Stop it first"
+                "nothing was deleted, because a recorder writes the history of {bucket}. Stop it first"
             );
         }
         Ok(())

@@ -193,7 +193,7 @@ fn why_unknown(stretches: &[Stretch], at_ms: u64) -> Option<String> {
         let end = shown_time(stretch.span.until_ms);
         match stretches.get(index + 1).map(|next| next.span.from_ms) {
             None => Some(format!(
-                "after the latest moment, {end}. The follower has stopped or is behind, or the bucket was dropped"
+                "after the latest moment, {end}. The recorder has stopped or is behind, or the bucket was dropped"
             )),
             Some(next_ms) if next_ms <= at_ms => None,
             Some(next_ms) => {

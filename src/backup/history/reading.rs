@@ -34,7 +34,7 @@ impl Point {
 pub enum BadFile {
     #[error("{0} is damaged. Only earlier moments, and those after a new copy, can be restored")]
     Damaged(String),
-    #[error("{0} is missing. A follower may just have replaced it, so run the command again")]
+    #[error("{0} is missing. A recorder may just have replaced it, so run the command again")]
     Vanished(String),
 }
 

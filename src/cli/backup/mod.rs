@@ -36,7 +36,7 @@ pub(super) enum BackupCommand {
     /// Keep a history of the buckets in a folder or in S3, until it is stopped
     ///
     /// The history lets you undo a mistake, and restore any moment. It needs the property `changes` on each bucket, and the
-    /// right `read`. After a restart it goes on where it was. A second follower waits, and takes over when the first one ends.
+    /// right `read`. After a restart it goes on where it was. A second recorder waits, and takes over when the first one ends.
     Follow(follow::FollowHistoryArgs),
     /// Show the earlier states of one key, with their times
     History(history::KeyHistoryArgs),

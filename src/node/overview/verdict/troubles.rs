@@ -73,7 +73,7 @@ pub fn name_expired(finding: Finding, facts: &Facts) -> Finding {
 pub fn history_stopped(facts: &Facts) -> Option<Finding> {
     let history = facts.history.as_ref().filter(|history| !history.stopped.is_empty())?;
     let act = format!(
-        "The history of {} has stopped: see whether its follower runs.",
+        "The history of {} has stopped: see whether its recorder runs.",
         list(&history.stopped, "and")
     );
     let why = format!(
@@ -84,7 +84,7 @@ pub fn history_stopped(facts: &Facts) -> Option<Finding> {
     let finding = finding.advise("Look at", "The log of `starling backup follow`. It needs a token with the right admin to report to the cluster.", None);
     Some(finding.advise(
         "It was stopped for good",
-        "The cluster then expects no history until a follower reports one.",
+        "The cluster then expects no history until a recorder reports one.",
         Some("starling cluster acknowledge".into()),
     ))
 }

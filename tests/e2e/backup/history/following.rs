@@ -128,7 +128,7 @@ async fn a_second_follower_takes_over_from_one_that_hangs() {
         &site.shell,
         &format!("{} --work-dir {}", site.target, site.folder.path().display()),
     );
-    second.logs("another follower has it").await;
+    second.logs("another recorder has it").await;
     first.signal(Signal::STOP);
     site.put("b/k", json!(1)).await;
     second.logs("continuing").await;
