@@ -1,5 +1,5 @@
 //! Measures the effects of N, R and W: which failures reads and writes survive, and what readers see. The results are
-//! the basis of docs/consistency.md.
+//! the basis of docs/internals/measurements.md.
 
 use std::fmt;
 use std::ops::Range;

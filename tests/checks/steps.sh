@@ -20,6 +20,7 @@ long-tests         slow           the Rust tests that mostly wait, or play many 
 full-disks         slow           the Rust tests that mount a small disk
 python             slow           the Python client
 pages              slow           the commands and the references of the manual, on a cluster
+book               slow           the manual as a book: its links, pictures and order
 simulator          slow           the simulator's determinism, planted bugs and parsers
 seeds              slow           the seeds of this commit in every family, and those that once failed
 oldest-rust        slow           that the oldest Rust of Cargo.toml accepts all crates
@@ -341,6 +342,13 @@ step_pages() {
     run_pages
     python3 "$CHECKS/check-reference.py" "$NODE"
     python3 "$CHECKS/check-links.py"
+}
+
+step_book() {
+    command -v mdbook >/dev/null || install_from_conda_forge mdbook 'mdbook=0.5' ||
+        die "this step needs mdBook 0.5: install it or micromamba, or leave the step out with --without"
+    scripts/book.py "$WORK/book"
+    python3 "$CHECKS/check-book.py" "$WORK/book"
 }
 
 step_oldest_rust() {

@@ -1,4 +1,4 @@
-//! The round trips in a row that a request takes (docs/consistency.md), and the rules of the shortcuts.
+//! The round trips in a row that a request takes (docs/internals/measurements.md), and the rules of the shortcuts.
 
 use std::time::Duration;
 
