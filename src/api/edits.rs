@@ -24,7 +24,7 @@ pub struct EditBody {
     /// Removes fields.
     pub delete: Vec<String>,
     /// Conditions, in an exact bucket: the edit fails with 412 unless each field has this value before the edit. `null` also
-    /// matches a missing field. An edit that has only conditions writes nothing.
+    /// matches a missing field. An edit that has `expect` and changes no field writes nothing.
     pub expect: BTreeMap<String, Value>,
     /// Lower bounds, in an exact bucket: the edit fails with 412 if a resulting number is below its bound.
     pub at_least: BTreeMap<String, Number>,

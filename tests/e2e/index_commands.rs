@@ -339,7 +339,7 @@ async fn a_prefix_is_declared_shown_restored_and_removed() {
     let cluster = Cluster::start(1).await;
     let terminal = Terminal::at(cluster.http(0));
     let (whole, limited) = (
-        "index create shop by-mail /mail",
+        "index create shop by-mail /mail --prefix=",
         "index create shop by-mail /mail --unique --prefix user/",
     );
     terminal
@@ -361,6 +361,7 @@ async fn a_prefix_is_declared_shown_restored_and_removed() {
         ("backup restore limited", "user/ada"),
         ("backup restore whole", "order/1 user/ada"),
         (limited, "user/ada"),
+        ("index create shop by-mail /mail --unique", "user/ada"),
     ] {
         terminal.ends(0, line).await;
         assert_eq!(terminal.words("find shop by-mail").await, keys, "{line}");

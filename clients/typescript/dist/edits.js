@@ -29,12 +29,12 @@ export function encodeEdit(edit) {
         }
     }
     const changes = [edit.increment, edit.add, edit.remove, edit.set, edit.delete];
-    const isDefined = (operand) => operand !== undefined;
+    const hasEntries = (operands) => Object.values(operands ?? {}).some((it) => it !== undefined);
     return {
         json: writeJson(edit),
         incremented: amounts.map(([path]) => path),
         hasExpect: Boolean(edit.expect),
-        isCheck: Boolean(edit.expect) && !changes.some((it) => Object.values(it ?? {}).some(isDefined)),
+        isCheck: hasEntries(edit.expect) && !changes.some(hasEntries),
     };
 }
 /** Reads the counters of a response. Returns `undefined` if the response can't come from a node. */

@@ -68,12 +68,13 @@ export function encodeEdit(edit: Edit): EncodedEdit {
     }
   }
   const changes = [edit.increment, edit.add, edit.remove, edit.set, edit.delete];
-  const isDefined = (operand: unknown) => operand !== undefined;
+  const hasEntries = (operands: object | undefined) =>
+    Object.values(operands ?? {}).some((it) => it !== undefined);
   return {
     json: writeJson(edit),
     incremented: amounts.map(([path]) => path),
     hasExpect: Boolean(edit.expect),
-    isCheck: Boolean(edit.expect) && !changes.some((it) => Object.values(it ?? {}).some(isDefined)),
+    isCheck: hasEntries(edit.expect) && !changes.some(hasEntries),
   };
 }
 

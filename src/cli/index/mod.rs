@@ -63,7 +63,7 @@ pub(super) struct CreateArgs {
     /// Refuse a write that gives two keys the same values in these fields. Needs an exact bucket
     #[arg(long)]
     unique: bool,
-    /// Index only the keys that begin with this, such as user/
+    /// Index only the keys that begin with this, such as user/. Without this flag, an index keeps its prefix; --prefix= removes it
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
 }
@@ -79,11 +79,12 @@ pub(super) async fn run(command: IndexCommand) -> anyhow::Result<Outcome> {
 
 async fn create(CreateArgs { index, fields, unique, prefix }: CreateArgs) -> anyhow::Result<()> {
     let NamedIndexArgs { of, name } = &index;
-    let declaration = IndexView { fields, unique, prefix: prefix.unwrap_or_default() };
     let (client, bucket) = (of.node.client()?, &of.bucket);
     // Unlike the later requests, this one fails at once if the address is wrong.
     let before: BucketView<String> = client.get(&of.path()).await?;
     let old = before.indexes.get(name);
+    let prefix = prefix.or_else(|| old.map(|old| old.prefix.clone())).unwrap_or_default();
+    let declaration = IndexView { fields, unique, prefix };
     let declared = index.patch(&client, patch_of(old, &declaration)).await?;
     if let Some(old) = old.filter(|old| **old != declaration) {
         tell!("starling: this replaces the index {}", describe(name.as_str(), old));

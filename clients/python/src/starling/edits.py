@@ -46,7 +46,7 @@ def encode_edit(given: Mapping[str, Any]) -> Edit:
         if not _is_integer(amount):
             raise TypeError(f"the increment of {path!r} must be an integer, not {amount!r}")
     has_expect = "expect" in operations
-    is_check = has_expect and not any(operations.get(name) for name in _CHANGES)
+    is_check = bool(operations.get("expect")) and not any(operations.get(name) for name in _CHANGES)
     return Edit(Json().encode(operations), tuple(increments), has_expect, is_check)
 
 

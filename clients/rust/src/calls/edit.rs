@@ -40,7 +40,7 @@ pub(super) fn is_check(json: &[u8]) -> bool {
         operands.as_object().is_some_and(Map::is_empty)
             || operands.as_array().is_some_and(Vec::is_empty)
     };
-    operations.contains_key("expect")
+    operations.get("expect").is_some_and(|conditions| !is_empty(conditions))
         && operations.iter().all(|(name, operands)| is_condition(name) || is_empty(operands))
 }
 

@@ -31,12 +31,12 @@ function encodeEdit(edit) {
         }
     }
     const changes = [edit.increment, edit.add, edit.remove, edit.set, edit.delete];
-    const isDefined = (operand) => operand !== undefined;
+    const hasEntries = (operands) => Object.values(operands ?? {}).some((it) => it !== undefined);
     return {
         json: (0, json_js_1.writeJson)(edit),
         incremented: amounts.map(([path]) => path),
         hasExpect: Boolean(edit.expect),
-        isCheck: Boolean(edit.expect) && !changes.some((it) => Object.values(it ?? {}).some(isDefined)),
+        isCheck: hasEntries(edit.expect) && !changes.some(hasEntries),
     };
 }
 function countersIn(response, { incremented }) {
