@@ -25,25 +25,51 @@ HEALTHCHECK --interval=10s --timeout=3s --start-period=30s \
 ENTRYPOINT ["starling"]
 CMD ["server"]
 
-FROM ${RUST} AS build
-RUN apt-get update \
-    && apt-get install -y --no-install-recommends clang libclang-dev \
-    && rm -rf /var/lib/apt/lists/*
-WORKDIR /src
-COPY . .
-# The cache mounts keep the compiled RocksDB from one build to the next.
-RUN --mount=type=cache,target=/usr/local/cargo/registry \
-    --mount=type=cache,target=/src/target \
-    CARGO_TARGET_DIR=/src/target cargo build --profile dist --locked --bin starling \
-    && strip --strip-debug -o /usr/local/bin/starling target/dist/starling
-
-FROM scratch AS unpacked
+# Without BuildKit, Docker runs every stage above its target. So the stages for the tarball come before the compiler's, and they
+# must not fail without a tarball. In that case, `starling` is a script that reports the missing file.
+FROM ${BASE} AS unpacked
 ARG TARBALL=packages/starling-*.tar.gz
-ADD ${TARBALL} /
+WORKDIR /unpacked
+# A pattern may match nothing only if another source exists.
+ADD LICENSE ${TARBALL} ./
+RUN mkdir -p /out/bin /out/doc \
+    && release="$(find . -maxdepth 1 -name 'starling-*' | sort -V | tail -n 1)" \
+    && if [ -n "$release" ]; then \
+        mv "$release/bin/starling" /out/bin/ \
+        && find "$release/share/doc/starling" -maxdepth 1 \( -name copyright -o -name THIRD-PARTY-NOTICES \) -exec mv -t /out/doc {} +; \
+    else \
+        printf '#!/bin/sh\necho "%s" >&2\nexit 1\n' \
+            "error: this image was built without a tarball: run scripts/package.sh, and build it again" >/out/bin/starling \
+        && chmod 0755 /out/bin/starling \
+        && cp LICENSE /out/doc/copyright \
+        && echo "no file matches $TARBALL; only --target from-tarball needs one"; \
+    fi
 
 # `--target from-tarball` takes the binary of scripts/package.sh, and compiles nothing.
 FROM runtime AS from-tarball
-COPY --from=unpacked /starling-*/bin/starling /usr/local/bin/
+COPY --from=unpacked /out/bin/ /usr/local/bin/
+COPY --from=unpacked /out/doc/ /usr/share/doc/starling/
+
+FROM ${RUST} AS build
+# RocksDB needs a C++ compiler, and libclang for its bindings. jemalloc needs make.
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends clang g++ libclang-dev make python3 \
+    && rm -rf /var/lib/apt/lists/*
+WORKDIR /src
+COPY . .
+RUN cargo fetch --locked \
+    && mkdir -p /out/bin /out/doc \
+    && cp LICENSE /out/doc/copyright \
+    && python3 scripts/notices.py >/out/doc/THIRD-PARTY-NOTICES \
+    && chmod 0644 /out/doc/*
+ARG PROFILE=dist
+# Cargo's default is one job for each core.
+ARG JOBS=default
+# The target folder would add gigabytes to the layer.
+RUN cargo build --locked --profile "$PROFILE" --jobs "$JOBS" --target-dir /build --package starling --bin starling \
+    && strip --strip-debug -o /out/bin/starling /build/*/starling \
+    && rm -r /build
 
 FROM runtime AS from-source
-COPY --from=build /usr/local/bin/starling /usr/local/bin/
+COPY --from=build /out/bin/ /usr/local/bin/
+COPY --from=build /out/doc/ /usr/share/doc/starling/
