@@ -7,6 +7,8 @@ x-node: &node
   pull_policy: never
   restart: unless-stopped
   read_only: true
+  # Commands such as `starling import` write temporary files.
+  tmpfs: [/tmp]
   cap_drop: [ALL]
   stop_grace_period: 30s
   healthcheck:
@@ -16,6 +18,8 @@ x-node: &node
 
 x-settings: &settings
   STARLING_INITIAL_NODES: node-1=node-1:7071,node-2=node-2:7071,node-3=node-3:7071
+  # For commands inside a container, where the advertised addresses lead nowhere.
+  STARLING_NODE: http://node-1:7070,http://node-2:7070,http://node-3:7070
 
 services:
   node-1:

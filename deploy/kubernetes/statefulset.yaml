@@ -98,7 +98,12 @@ spec:
             - name: settings
               mountPath: /etc/starling
               readOnly: true
+            # Commands such as `starling import` write temporary files.
+            - name: temporary
+              mountPath: /tmp
       volumes:
+        - name: temporary
+          emptyDir: {}
         - name: settings
           configMap:
             name: starling
