@@ -98,12 +98,11 @@ spec:
             - name: settings
               mountPath: /etc/starling
               readOnly: true
-            # Commands such as `starling import` write temporary files.
-            - name: temporary
+            # Commands such as `starling import` write temporary files. With an emptyDir, `kubectl drain` would refuse the pod.
+            - name: data
               mountPath: /tmp
+              subPath: tmp
       volumes:
-        - name: temporary
-          emptyDir: {}
         - name: settings
           configMap:
             name: starling
