@@ -30,15 +30,15 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
-      # One pod for each machine, if there are enough machines.
-      topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: DoNotSchedule
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: starling
-          nodeTaintsPolicy: Honor
+      # One pod for each machine. A drained pod waits for a free machine, because Kubernetes would never separate two pods again.
+      # For fewer machines, use ../kubernetes-small.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: starling
       containers:
         - name: starling
           image: starling
