@@ -1,5 +1,4 @@
-# With three replicas of each key, a quorum survives the loss of one pod. A budget ignores minReadySeconds: run
-# `starling cluster wait` between two drains.
+# With three replicas of each key, a quorum survives the loss of one pod. A pod counts as lost until it has caught up.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -69,7 +69,8 @@ spec:
           # With TLS, add `scheme: HTTPS` to both probes.
           readinessProbe:
             httpGet:
-              path: /readyz
+              # Rollouts and drains stop the next pod when this one is ready. Plain /readyz passes while a node is still empty.
+              path: /readyz?caught_up=true
               port: http
             periodSeconds: 2
             timeoutSeconds: 2
