@@ -12,6 +12,7 @@ readonly COMPILING=(oldest-rust macos shipped cargo-install)
 readonly FAULTS=(chaos limits)
 readonly CLIENTS=(
     openapi monitoring python-oldest typescript python-cluster typescript-cluster patterns go browser processors packages
+    container
 )
 readonly REPEATED_LINES=60
 

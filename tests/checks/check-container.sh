@@ -7,8 +7,50 @@ source "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../../scripts/lib.sh"
 
 readonly KEY=/v1/kv/users/ada
 
-compose() { podman-compose --file "$ROOT/deploy/compose.yaml" --project-name starling "$@" >>"$WORK/log" 2>&1; }
+compose() {
+    # Unlike Docker, Podman would give a read-only container a writable /tmp.
+    podman-compose --podman-run-args=--read-only-tmpfs=false --file "$ROOT/deploy/compose.yaml" --project-name starling "$@" \
+        >>"$WORK/log" 2>&1
+}
 ask() { fetch --retry 60 --retry-delay 1 --retry-all-errors "$@" 2>>"$WORK/log"; }
+
+# starling_in CONTAINER ARGUMENT...
+starling_in() {
+    say_command starling "${@:2}" >>"$WORK/log"
+    timeout 300 podman exec --interactive "$1" starling "${@:2}" 2>>"$WORK/log"
+}
+
+# `top` leaves out a node that responds late, so this tries again.
+top_counts_all_nodes() {
+    local page
+    for _ in {1..10}; do
+        if page="$(podman exec "$1" starling top --once 2>&1)" && [[ "$page" != *"is not counted"* ]]; then
+            return 0
+        fi
+    done
+    say "$page"
+    return 1
+}
+
+# check_commands CONTAINER: runs the commands that contact every node, or that write files.
+check_commands() {
+    local log
+    starling_in "$1" cluster wait >/dev/null
+    printf 'id,name\n1,Grace\n' | starling_in "$1" import people --key id >/dev/null
+    top_counts_all_nodes "$1" || die "top leaves out a node"
+    starling_in "$1" backup create /tmp/backup >/dev/null
+    starling_in "$1" backup restore /tmp/backup --bucket people --as restored >/dev/null
+    [[ "$(starling_in "$1" get restored 1)" == *Grace* ]]
+    log="$(podman logs "$1" 2>&1)"
+    [[ "$log" != *STARLING_NODE* ]] || die "the server takes STARLING_NODE for a setting"
+    say "the commands work in $1"
+}
+
+check_notices() {
+    podman run --rm --network none --entrypoint sh --workdir /usr/share/doc/starling starling \
+        -c 'grep -q . copyright && grep -q . THIRD-PARTY-NOTICES'
+    say "the image has the licence notices"
+}
 
 run_compose() {
     trap 'podman logs --names --tail 20 starling_node-1_1 >>"$WORK/log" 2>&1 || true; compose down --volumes' EXIT
@@ -18,6 +60,7 @@ run_compose() {
     ask http://127.0.0.1:7090/readyz >/dev/null
     podman healthcheck run starling_node-3_1
     say "three nodes serve"
+    check_commands starling_node-2_1
     # New containers get other addresses.
     compose down
     compose up --detach
@@ -29,7 +72,7 @@ run_compose() {
 start_pod() {
     local name="starling-$1"
     podman run --detach --name "$name" --network pods --network-alias starling-peers --publish "127.0.0.1:$((7070 + 10 * $1)):7070" \
-        --read-only --read-only-tmpfs=false --cap-drop ALL --no-healthcheck --volume "$name:/var/lib/starling" \
+        --read-only --read-only-tmpfs=false --cap-drop ALL --no-healthcheck --volume "$name:/var/lib/starling" --volume /tmp \
         --volume "$ROOT/deploy/kubernetes:/etc/starling:ro" --env STARLING_ID="$name" \
         --env STARLING_ADVERTISE_HTTP="$name:7070" --env STARLING_ADVERTISE_PEER="$name:7071" \
         starling server --config /etc/starling/starling.toml >>"$WORK/log" 2>&1
@@ -42,6 +85,7 @@ run_pods() {
     for number in 0 1 2; do start_pod "$number"; done
     ask -X PUT --data-binary Ada "http://127.0.0.1:7070$KEY?consistency=all"
     say "three pods form a cluster"
+    check_commands starling-1
     start_pod 3
     [[ "$(ask "http://127.0.0.1:7100$KEY")" == Ada ]]
     say "a fourth pod joins it"
@@ -50,6 +94,7 @@ run_pods() {
 # As root, in the new namespaces.
 if [[ "${1:-}" == --inside ]]; then
     ip link set lo up
+    check_notices
     (run_compose)
     (run_pods)
     exit
@@ -59,7 +104,9 @@ if [[ $# -ne 1 || ! -x "$1" ]]; then
     exit 2
 fi
 
-ensure_packages podman podman-compose runc netavark aardvark-dns iptables iproute2
+# Docker's own packages include runc. Installing Debian's would remove them.
+command -v runc >/dev/null || ensure_packages runc
+ensure_packages podman podman-compose netavark aardvark-dns iptables iproute2
 WORK="$(mktemp -d)"
 trap 'as_root rm -rf --one-file-system "$WORK"' EXIT
 cat >"$WORK/storage.conf" <<CONF
@@ -86,11 +133,13 @@ CONF
 ISOLATED=(env WORK="$WORK" CONTAINERS_STORAGE_CONF="$WORK/storage.conf" CONTAINERS_CONF="$WORK/containers.conf" unshare --mount)
 
 PACKAGE_COMPRESSION=1 "$ROOT/scripts/package.sh" --binary "$1" "$WORK/context/packages"
+cp "$ROOT/LICENSE" "$WORK/context"
 fresh_debian "$WORK/debian"
 as_root tar --create --directory "$WORK/debian" . | as_root "${ISOLATED[@]}" podman import --quiet - localhost/debian
-as_root "${ISOLATED[@]}" podman build --format docker --network host --pull-never --build-arg BASE=localhost/debian \
-    --target from-tarball --tag starling --file "$ROOT/Dockerfile" "$WORK/context"
-as_root "${ISOLATED[@]}" --net "$ROOT/tests/checks/check-container.sh" --inside || {
+# Like Docker without BuildKit, run every stage above the target. The build fails if one of them uses the image RUST.
+as_root "${ISOLATED[@]}" podman build --format docker --network host --pull-never --layers=false --skip-unused-stages=false \
+    --build-arg BASE=localhost/debian --target from-tarball --tag starling --file "$ROOT/Dockerfile" "$WORK/context"
+as_root "${ISOLATED[@]}" --net "$ROOT/tests/checks/check-container.sh" --inside </dev/null || {
     cat "$WORK/log"
     die "the containers failed a check"
 }

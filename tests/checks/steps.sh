@@ -49,6 +49,7 @@ limits             slow           the limits of docs/limits.md in pairs, on a no
 browser            slow           the web UI, and pages that use the TypeScript client
 processors         slow           the binary on old x86-64 processors
 packages           slow           the files of a release, and the Debian package and the tarball in a fresh Debian 12
+container          slow           the image from the tarball, Compose, and the commands inside containers
 cargo-install      slow           cargo install, and the Rust client from a crate and from git"
 
 readonly CHECKS="$ROOT/tests/checks" VENV="$TOOLS_DIR/python"
@@ -105,6 +106,11 @@ ensure_quick_tools() {
 ensure_namespaces() {
     unshare --map-root-user --mount true 2>/dev/null ||
         die "this step needs a machine that allows containers: leave it out with --without"
+}
+
+ensure_root_namespaces() {
+    (as_root unshare --mount --net --pid --fork true) 2>/dev/null ||
+        die "this step needs root or sudo, and a machine that allows containers: leave it out with --without"
 }
 
 # ensure_venv FOLDER PIP_ARGUMENT...
@@ -534,10 +540,15 @@ step_processors() {
 }
 
 step_packages() {
-    (as_root unshare --mount --net --pid --fork true) 2>/dev/null ||
-        die "this step needs root or sudo, and a machine that allows containers: leave it out with --without"
+    ensure_root_namespaces
     build_binary
     "$CHECKS/check-packages.sh" "$CLUSTER_BINARY"
+}
+
+step_container() {
+    ensure_root_namespaces
+    build_binary
+    "$CHECKS/check-container.sh" "$CLUSTER_BINARY"
 }
 
 step_cargo_install() {
