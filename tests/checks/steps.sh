@@ -50,6 +50,7 @@ browser            slow           the web UI, and pages that use the TypeScript 
 processors         slow           the binary on old x86-64 processors
 packages           slow           the files of a release, and the Debian package and the tarball in a fresh Debian 12
 container          slow           the image from the tarball, Compose, and the commands inside containers
+kubernetes         slow           rollouts and drains of deploy/kubernetes, with a real control plane and real nodes
 cargo-install      slow           cargo install, and the Rust client from a crate and from git"
 
 readonly CHECKS="$ROOT/tests/checks" VENV="$TOOLS_DIR/python"
@@ -139,12 +140,12 @@ ensure_typescript_client() {
     (cd clients/typescript && npm ci --no-audit --no-fund)
 }
 
-# install_from_conda_forge PROGRAM SPECIFICATION: fails without micromamba.
+# install_from_conda_forge PROGRAM SPECIFICATION...: fails without micromamba.
 install_from_conda_forge() {
     command -v micromamba >/dev/null || return 1
     say "installing $1 into $TOOLS_DIR"
     rm -rf "${TOOLS_DIR:?}/$1"
-    timeout 300 micromamba create --yes --quiet --prefix "$TOOLS_DIR/$1" --channel conda-forge "$2" || return 1
+    timeout 300 micromamba create --yes --quiet --prefix "$TOOLS_DIR/$1" --channel conda-forge "${@:2}" || return 1
     mkdir -p "$TOOLS_DIR/bin"
     ln -sf "$TOOLS_DIR/$1/bin/$1" "$TOOLS_DIR/bin/$1"
     hash -r
@@ -549,6 +550,17 @@ step_container() {
     ensure_root_namespaces
     build_binary
     "$CHECKS/check-container.sh" "$CLUSTER_BINARY"
+}
+
+step_kubernetes() {
+    ensure_namespaces
+    local programs="$TOOLS_DIR/kube-apiserver/bin"
+    command -v kube-apiserver >/dev/null ||
+        install_from_conda_forge kube-apiserver 'kubernetes-server>=1.34' kubernetes-client etcd ||
+        die "this step needs etcd, kubectl and Kubernetes' servers: install them or micromamba, or leave the step out with --without"
+    build_binary
+    PATH="$programs:$PATH" unshare --map-root-user --net --mount --pid --fork --kill-child --mount-proc \
+        python3 -B "$CHECKS/check-kubernetes.py" "$CLUSTER_BINARY"
 }
 
 step_cargo_install() {

@@ -1,0 +1,316 @@
+"""Checks that rollouts and drains of deploy/kubernetes keep every quorum, and keep the pods apart.
+
+The control plane and the nodes of Starling are real. kubelet.py stands in for the kubelets, so no container
+runs. The step `kubernetes` of scripts/test.sh provides the programs and the namespaces.
+"""
+
+import argparse
+import fcntl
+import json
+import os
+import socket
+import struct
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from control_plane import ApiError, CheckError, ControlPlane, Resource, condition, require, wait_for
+from kubelet import DEFAULT, Kubelet, call
+
+DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
+STATEFUL_SET = "/apis/apps/v1/namespaces/default/statefulsets/starling"
+BUDGET = "/apis/policy/v1/namespaces/default/poddisruptionbudgets/starling"
+# A busy machine must not fail a request, or make a pod look unready.
+PATIENT = "timeout=60s"
+PROBE_TIMES = {"periodSeconds": 1, "timeoutSeconds": 30}
+
+# At this rate, refilling a pod with these values takes an hour.
+SLOW_STREAMING = [
+    "STARLING_STREAMING_MAX_BYTES_PER_SECOND=1KiB",
+    "STARLING_STREAMING_MIN_BYTES_PER_SECOND=1KiB",
+]
+LARGE_VALUES = 100
+LARGE_VALUE = os.urandom(40_000)
+
+
+class SteadyClient:
+    """Writes new keys and reads them back through the ready pods, without retries."""
+
+    def __init__(self, kubelet: Kubelet, bucket: str) -> None:
+        self.kubelet = kubelet
+        self.bucket = bucket
+        self.requests = 0
+        self.failures: list[str] = []
+        self.is_ending = threading.Event()
+
+    def run(self) -> None:
+        while not self.is_ending.wait(0.02):
+            value = str(self.requests).encode()
+            path = f"/v1/kv/{self.bucket}/{self.requests}?{PATIENT}"
+            self.expect("PUT", path, value, (204, b""))
+            self.expect("GET", path, b"", (200, value))
+
+    def expect(self, method: str, path: str, body: bytes, expected: tuple[int, bytes]) -> None:
+        self.requests += 1
+        endpoints = self.kubelet.endpoints()
+        if not endpoints:
+            self.failures.append(f"{method} {path}: no pod is ready")
+            return
+        response = call(endpoints[self.requests % len(endpoints)], method, path, body)
+        if response != expected:
+            self.failures.append(f"{method} {path}: {response}")
+
+
+class Check:
+    def __init__(self, plane: ControlPlane, kubelet: Kubelet) -> None:
+        self.plane = plane
+        self.kubelet = kubelet
+
+    def pods(self, namespace: str = "default") -> dict[str, Resource]:
+        require(self.kubelet.thread.is_alive(), "the kubelet has failed")
+        pods = self.plane.get(f"/api/v1/namespaces/{namespace}/pods")["items"]
+        return {pod["metadata"]["name"]: pod for pod in pods if "deletionTimestamp" not in pod["metadata"]}
+
+    def machines(self, namespace: str = "default") -> list[str]:
+        """Returns the machine of each pod that has one."""
+        return [pod["spec"]["nodeName"] for pod in self.pods(namespace).values() if "nodeName" in pod["spec"]]
+
+    def is_settled(self) -> bool:
+        """Tells whether three pods are ready, and have the latest template."""
+        stateful_set = self.plane.get(STATEFUL_SET)
+        status = stateful_set["status"]
+        if status.get("observedGeneration") != stateful_set["metadata"]["generation"]:
+            return False
+        settled = [
+            pod
+            for pod in self.pods().values()
+            if condition(pod, "Ready").get("status") == "True"
+            and pod["metadata"]["labels"]["controller-revision-hash"] == status["updateRevision"]
+        ]
+        return len(settled) == 3
+
+    def deploy(self, folder: str, namespace: str) -> None:
+        """Applies a folder of deploy/ with shorter pauses."""
+        container = {"name": "starling", "readinessProbe": PROBE_TIMES}
+        patch = {
+            "apiVersion": "apps/v1",
+            "kind": "StatefulSet",
+            "metadata": {"name": "starling"},
+            # Without minReadySeconds, only the probe protects the quorum.
+            "spec": {"minReadySeconds": 0, "template": {"spec": {"containers": [container]}}},
+        }
+        overlay = self.plane.folder / namespace
+        overlay.mkdir()
+        kustomization = {
+            "resources": [os.path.relpath(DEPLOY / folder, overlay)],
+            "patches": [{"patch": json.dumps(patch)}],
+        }
+        (overlay / "kustomization.yaml").write_text(json.dumps(kustomization))
+        if namespace != "default":
+            self.plane.request("POST", "/api/v1/namespaces", {"metadata": {"name": namespace}})
+        policy = {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}}
+        self.plane.request("PATCH", f"/api/v1/namespaces/{namespace}", policy)
+        for number in range(3):
+            self.plane.add_volume(namespace, f"data-starling-{number}")
+        self.plane.kubectl("apply", "--namespace", namespace, "--kustomize", str(overlay))
+
+    @contextmanager
+    def steady_requests(self, bucket: str) -> Iterator[None]:
+        client = SteadyClient(self.kubelet, bucket)
+        thread = threading.Thread(target=client.run)
+        thread.start()
+        try:
+            wait_for("the first requests", lambda: client.requests > 2)
+            yield
+        finally:
+            client.is_ending.set()
+            thread.join()
+        require(not client.failures, f"{len(client.failures)} requests failed: {client.failures[:5]}")
+        print(f"  none of {client.requests} requests failed")
+
+    def wait_for_scheduler(self, namespace: str, replicas: int) -> None:
+        """Waits until each pod has a machine or was found to have none. Fails if two pods share one."""
+
+        def has_decided() -> bool:
+            return (
+                sum(bool(condition(pod, "PodScheduled")) for pod in self.pods(namespace).values()) == replicas
+            )
+
+        wait_for("the scheduler", has_decided)
+        self.require_apart(namespace)
+
+    def require_apart(self, namespace: str) -> None:
+        machines = self.machines(namespace)
+        require(len(set(machines)) == len(machines), f"pods share a machine: {machines}")
+
+    def may_evict(self, pod: str) -> bool:
+        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
+        try:
+            self.plane.request("POST", f"{DEFAULT}/pods/{pod}/eviction?dryRun=All", eviction)
+        except ApiError as error:
+            if error.status == 429:
+                return False
+            raise
+        return True
+
+    def replace(self, pod: str) -> None:
+        """Deletes a pod, and waits until the process of its successor runs."""
+        old = self.kubelet.containers[pod]
+        self.plane.request("DELETE", f"{DEFAULT}/pods/{pod}")
+        wait_for(f"a new {pod}", lambda: self.kubelet.containers.get(pod, old) is not old)
+
+    def the_small_overlay_fits_one_machine(self) -> None:
+        self.plane.add_machine("small", cores=2, memory="2Gi")
+        self.deploy("kubernetes-small", "small")
+        wait_for("three pods on one machine", lambda: self.machines("small") == ["small"] * 3)
+        self.plane.request("DELETE", "/api/v1/nodes/small")
+
+    def a_cluster_starts_from_nothing(self) -> None:
+        for name in "abc":
+            self.plane.add_machine(name, cores=8, memory="32Gi")
+        self.deploy("kubernetes", "default")
+        wait_for("three ready pods", self.is_settled)
+        self.require_apart("default")
+
+    def a_pod_has_a_folder_for_temporary_files(self) -> None:
+        self.kubelet.execute("starling-0", "import", "people", "--key", "id", stdin="id,name\n1,Ada\n")
+
+    def a_rollout_fails_no_request(self) -> None:
+        with self.steady_requests("rollout"):
+            self.plane.kubectl("rollout", "restart", "statefulset/starling")
+            wait_for("the rollout", self.is_settled)
+
+    def a_drain_fails_no_request_and_keeps_the_pods_apart(self) -> None:
+        with self.steady_requests("drain"):
+            self.plane.drain("a")
+            self.wait_for_scheduler("default", 3)
+            self.plane.kubectl("uncordon", "a")
+            wait_for("the drained pod", self.is_settled)
+        require(sorted(self.machines()) == ["a", "b", "c"], f"the pods are on {self.machines()}")
+
+    def a_pod_that_is_being_filled_blocks_evictions(self) -> None:
+        address = self.kubelet.containers["starling-0"].address
+        for key in range(LARGE_VALUES):
+            status, body = call(address, "PUT", f"/v1/kv/large/{key}?{PATIENT}", LARGE_VALUE)
+            require(status == 204, f"a write got {status}: {body!r}")
+        literals = [f"--from-literal={variable}" for variable in SLOW_STREAMING]
+        self.plane.kubectl("create", "secret", "generic", "starling", *literals)
+        self.plane.request("DELETE", f"{DEFAULT}/persistentvolumeclaims/data-starling-2")
+        self.plane.add_volume("default", "data-starling-2")
+        self.replace("starling-2")
+        self.require_blocked_evictions("starling-2")
+
+    def a_restart_does_not_end_the_block(self) -> None:
+        self.replace("starling-2")
+        self.require_blocked_evictions("starling-2")
+
+    def require_blocked_evictions(self, empty_pod: str) -> None:
+        container = self.kubelet.containers[empty_pod]
+        wait_for("the empty node to serve", lambda: call(container.address, "GET", "/readyz")[0] == 200)
+        wait_for("the refill", lambda: "being filled" in self.kubelet.execute(empty_pod, "cluster", "status"))
+        # The probe that is under way may have begun earlier.
+        enough = container.probes + 2
+        wait_for("the next probe", lambda: container.probes >= enough)
+        require(not container.is_ready, f"{empty_pod} is ready while it is being filled")
+        wait_for("the budget", lambda: self.plane.get(BUDGET)["status"]["currentHealthy"] == 2)
+        require(not self.may_evict("starling-1"), "the budget allows an eviction")
+
+    def a_filled_pod_allows_evictions(self) -> None:
+        self.plane.request("DELETE", f"{DEFAULT}/secrets/starling")
+        self.replace("starling-2")
+        wait_for("an eviction to be allowed", lambda: self.may_evict("starling-1"))
+        with self.steady_requests("eviction"):
+            self.replace("starling-1")
+            wait_for("three ready pods", self.is_settled)
+
+    def four_and_five_pods_stay_apart(self) -> None:
+        self.deploy("kubernetes", "large")
+        self.grow_and_drain("large", 4, "d")
+        self.grow_and_drain("large", 5, "e")
+
+    def grow_and_drain(self, namespace: str, replicas: int, machine: str) -> None:
+        self.plane.add_machine(machine, cores=8, memory="32Gi")
+        self.plane.add_volume(namespace, f"data-starling-{replicas - 1}")
+        self.plane.kubectl(
+            "scale", "--namespace", namespace, "statefulset/starling", f"--replicas={replicas}"
+        )
+        wait_for(f"{replicas} pods", lambda: len(self.machines(namespace)) == replicas)
+        self.plane.drain(machine)
+        self.wait_for_scheduler(namespace, replicas)
+        self.plane.kubectl("uncordon", machine)
+        wait_for("the drained pod", lambda: len(self.machines(namespace)) == replicas)
+        self.require_apart(namespace)
+
+    def run(self) -> None:
+        # Each scenario continues with the cluster of the one before.
+        for scenario in (
+            self.the_small_overlay_fits_one_machine,
+            self.a_cluster_starts_from_nothing,
+            self.a_pod_has_a_folder_for_temporary_files,
+            self.a_rollout_fails_no_request,
+            self.a_drain_fails_no_request_and_keeps_the_pods_apart,
+            self.a_pod_that_is_being_filled_blocks_evictions,
+            self.a_restart_does_not_end_the_block,
+            self.a_filled_pod_allows_evictions,
+            self.four_and_five_pods_stay_apart,
+        ):
+            started = time.monotonic()
+            print(scenario.__name__.replace("_", " "), flush=True)
+            scenario()
+            print(f"  passed after {time.monotonic() - started:.0f} s", flush=True)
+
+
+def enable_loopback() -> None:
+    """Does the same as `ip link set lo up`, which would need a package."""
+    set_interface_flags = 0x8914
+    up = 1
+    with socket.socket() as handle:
+        fcntl.ioctl(handle, set_interface_flags, struct.pack("16sH22x", b"lo", up))
+
+
+def print_logs(folder: Path) -> None:
+    for log in sorted(folder.glob("*.log")):
+        print(f"-- the end of {log.name}")
+        for line in log.read_text(errors="replace").splitlines()[-5:]:
+            print(line[:300], flush=True)
+
+
+def print_pods(plane: ControlPlane) -> None:
+    with suppress(OSError):
+        for pod in plane.get("/api/v1/pods")["items"]:
+            name = f"{pod['metadata']['namespace']}/{pod['metadata']['name']}"
+            print(name, pod["spec"].get("nodeName"), pod["status"].get("conditions"), flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=Path)
+    binary = parser.parse_args().binary.resolve()
+    # The kubelet mounts files over /etc/hosts.
+    if os.getpid() != 1:
+        parser.error("this check needs namespaces of its own: run scripts/test.sh kubernetes")
+    enable_loopback()
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as cleanup:
+        plane = ControlPlane(Path(folder).resolve())
+        kubelet = Kubelet(plane, binary)
+        try:
+            cleanup.callback(plane.stop)
+            plane.start()
+            kubelet.start()
+            cleanup.callback(kubelet.stop)
+            Check(plane, kubelet).run()
+        except Exception:
+            print_logs(plane.folder)
+            print_pods(plane)
+            raise
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except CheckError as error:
+        sys.exit(f"error: {error}")
