@@ -6,7 +6,8 @@ spec:
   serviceName: starling-peers
   replicas: 3
   # The first pod can't become ready without the others.
-  # With this policy, a rollout stops the highest pod even if a lower one is not ready. So begin one only when all are ready.
+  # Begin a rollout only when all pods are ready. With this policy, it stops the highest pod without checking the others,
+  # unless the feature gate MaxUnavailableStatefulSet is on.
   podManagementPolicy: Parallel
   # Time for a restarted node to receive the writes that it missed, before the next one restarts.
   minReadySeconds: 30
