@@ -91,7 +91,23 @@ run_pods() {
     say "a fourth pod joins it"
 }
 
-# As root, in the new namespaces.
+build_image() {
+    tar --create --directory "$WORK/debian" . | podman import --quiet - localhost/debian
+    rm -r --one-file-system "$WORK/debian"
+    # Like Docker without BuildKit, run every stage above the target. The build fails if one of them uses the image RUST.
+    podman build --format docker --network host --pull-never --layers=false --skip-unused-stages=false \
+        --build-arg BASE=localhost/debian --target from-tarball --tag starling --file "$ROOT/Dockerfile" "$WORK/context"
+}
+
+# As root, in a new mount namespace.
+if [[ "${1:-}" == --build ]]; then
+    # On some disks, deleting the images and volumes takes as long as the whole check.
+    mkdir "$WORK/storage"
+    mount -t tmpfs storage "$WORK/storage"
+    build_image
+    exec unshare --net "$ROOT/tests/checks/check-container.sh" --inside
+fi
+# Also in a new network namespace.
 if [[ "${1:-}" == --inside ]]; then
     ip link set lo up
     check_notices
@@ -135,11 +151,7 @@ ISOLATED=(env WORK="$WORK" CONTAINERS_STORAGE_CONF="$WORK/storage.conf" CONTAINE
 PACKAGE_COMPRESSION=1 "$ROOT/scripts/package.sh" --binary "$1" "$WORK/context/packages"
 cp "$ROOT/LICENSE" "$WORK/context"
 fresh_debian "$WORK/debian"
-as_root tar --create --directory "$WORK/debian" . | as_root "${ISOLATED[@]}" podman import --quiet - localhost/debian
-# Like Docker without BuildKit, run every stage above the target. The build fails if one of them uses the image RUST.
-as_root "${ISOLATED[@]}" podman build --format docker --network host --pull-never --layers=false --skip-unused-stages=false \
-    --build-arg BASE=localhost/debian --target from-tarball --tag starling --file "$ROOT/Dockerfile" "$WORK/context"
-as_root "${ISOLATED[@]}" --net "$ROOT/tests/checks/check-container.sh" --inside </dev/null || {
-    cat "$WORK/log"
+as_root "${ISOLATED[@]}" "$ROOT/tests/checks/check-container.sh" --build </dev/null || {
+    [[ ! -e "$WORK/log" ]] || cat "$WORK/log"
     die "the containers failed a check"
 }
