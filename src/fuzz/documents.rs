@@ -15,7 +15,7 @@ const EDITS: [&str; 5] = [
     r#"{"remove": {"/tags": ["old"]}, "set": {"/a~1b/c": {"d": [1, null], "\u00e9\n": true}}, "delete": ["/a"]}"#,
     r#"{"increment": {"/stock": -1}, "at_least": {"/stock": -1}, "at_most": {"/price": 2.5e3}}"#,
     r#"{"set": {"/tags": ["old", "old", 1], "/visits": 9223372036854775806}}"#,
-    r#"{"expect": {"/a/b": null, "/tags": [1.0, {"x": "y"}]}, "set": {"/a": 1}}"#,
+    r#"{"expect": {"/a/b": null, "/tags": null}, "set": {"/a": [1.0, {"x": "y"}]}}"#,
 ];
 
 pub(super) static TARGETS: [Target; 2] = [

@@ -136,7 +136,8 @@ impl Shop {
     /// Runs the clerks until the other clients are done, and then compares the orders with the ledger.
     pub async fn run(self, clients: Arc<ExactClients>, seed: u64) -> Result<(), Violation> {
         try_join_all((0..CLERKS).map(|clerk| self.work(&clients, clerk, seed ^ clerk))).await?;
-        self.check_orders(&mut StdRng::seed_from_u64(seed)).await
+        // With a clerk's seed, this would repeat that clerk's `Idempotency-Key`s.
+        self.check_orders(&mut StdRng::seed_from_u64(seed ^ CLERKS)).await
     }
 
     async fn work(&self, clients: &ExactClients, clerk: u64, seed: u64) -> Result<(), Violation> {
@@ -148,7 +149,10 @@ impl Shop {
                 4 => self.add_twin(&mut random).await?,
                 _ => self.ship(clerk, &mut random).await?,
             }
-            sleep(Duration::from_millis(random.random_range(0..60))).await;
+            // The clerks slow down as the bucket grows. The simulator copies a bucket in tiny pages, so a large one would
+            // not settle in time.
+            let longest_ms = 60 + 4 * self.ledger.lock().shipped.len() as u64;
+            sleep(Duration::from_millis(random.random_range(0..longest_ms))).await;
         }
         Ok(())
     }
@@ -164,7 +168,7 @@ impl Shop {
             operation(stage, WriteKind::Edit, USER, &check),
             operation(stage, WriteKind::Edit, &order_key(order), &ship),
             put_open(stage, &order_key(order + OPEN_ORDERS)),
-            put_open(stage, &format!("{SHOP}receipt/{order}")),
+            put_open(stage, &format!("{SHOP}receipt/{}", order % OPEN_ORDERS)),
         ];
         let AtomicAnswer { is_done, results, .. } = commit(stage, operations, random).await?;
         if !is_done {

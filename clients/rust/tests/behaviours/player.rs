@@ -329,16 +329,18 @@ impl<F: Held> Player<F> {
         key: Key,
         seen: Option<Seen<F::Value>>,
     ) -> Result<Value, Error> {
-        let mut bucket = self.bucket.clone();
-        if let Some(ttl) = ttl(&step["options"]["ttl"]) {
-            bucket = bucket.ttl(ttl);
-        }
+        let ttl = ttl(&step["options"]["ttl"]);
         if let Some(edit) = step.get("edit") {
-            return Ok(json!(
-                conditional!(with_options!(bucket.edit(key, edit), step), step, seen).await?
-            ));
+            let mut edit = self.bucket.edit(key, edit);
+            if let Some(ttl) = ttl {
+                edit = edit.ttl(ttl);
+            }
+            return Ok(json!(conditional!(with_options!(edit, step), step, seen).await?));
         }
-        let increment = bucket.increment(key, &text(&step["path"]), amount(step)?);
+        let mut increment = self.bucket.increment(key, &text(&step["path"]), amount(step)?);
+        if let Some(ttl) = ttl {
+            increment = increment.ttl(ttl);
+        }
         Ok(conditional!(with_options!(increment, step), step, seen).await?.into())
     }
 
