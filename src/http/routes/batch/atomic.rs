@@ -106,19 +106,18 @@ fn with_place(index: usize) -> impl FnOnce(Failure) -> Failure {
 fn refusal_of(refusals: Vec<Failure>) -> Failure {
     // A later failure may be a consequence of the first one.
     let first = refusals.iter().enumerate().find(|(_, it)| it.code() != Code::NotApplied);
-    let failure = match first
-        .filter(|(_, it)| it.code() != Code::PreconditionFailed || it.field().is_some())
-    {
-        Some((index, failure)) => {
-            let place = at_index(index, &failure.detail());
-            Failure::new(failure.code(), format!("nothing of the batch was done: {place}"))
+    let unmet = "a condition does not hold, so nothing of the batch was done";
+    let code = first.map_or(Code::PreconditionFailed, |(_, failure)| failure.code());
+    let detail = match first {
+        Some((index, failure)) if code != Code::PreconditionFailed => {
+            format!("nothing of the batch was done: {}", at_index(index, &failure.detail()))
         }
-        None => Failure::new(
-            Code::PreconditionFailed,
-            "a condition does not hold, so nothing of the batch was done; results says which",
-        ),
+        Some((index, failure)) if failure.field().is_some() => {
+            format!("{unmet}: {}", at_index(index, &failure.detail()))
+        }
+        _ => format!("{unmet}; results says which"),
     };
-    failure.with_results(refusals)
+    Failure::new(code, detail).with_results(refusals)
 }
 
 /// Cuts the session tokens out of the body, and returns the remaining slices. The slices are hashed to recognize a
