@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::cluster::Cluster;
 use crate::http::Request;
-use crate::process::command;
+use crate::process::{command, eventually};
 
 /// Runs commands against one node, in a folder of its own.
 struct Terminal {
@@ -371,8 +371,12 @@ async fn a_prefix_is_declared_shown_restored_and_removed() {
 
     terminal.all(&[whole, r#"put shop user/eve {"mail":"a"}"#]).await;
     terminal.fails(limited, &[r#""user/ada""#, r#""user/eve""#]).await;
-    let verdict = cluster.ask(0, Request::get("/v1/cluster")).await.text();
-    assert!(verdict.contains("shop by-mail '/mail' --prefix='user/' --unique"), "{verdict}");
+    // The verdict comes from the nodes' periodic reports.
+    eventually("the advice has the prefix", Duration::from_secs(60), || async {
+        let verdict = cluster.ask(0, Request::get("/v1/cluster")).await.text();
+        verdict.contains("shop by-mail '/mail' --prefix='user/' --unique")
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
