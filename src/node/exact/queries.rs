@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::serving::MAX_EXPIRED;
 use super::stored::{ExactStoreError, PAGE, PAGE_BYTES, StateCopy, decode};
+use crate::disk::prefetch::next_to_warm;
 use starling_peer::messages::{ExactPage, IndexPageEnd, IndexRange};
 use starling_protocol::exact::{
     Dated, DatedRow, GroupBuild, GroupIndexes, KeyState, RowName, StateRow,
@@ -68,18 +69,25 @@ impl StateCopy<'_> {
         }
         let (entries, limit) = self.index_entries(&*snapshot, range, limit + 1).await?;
         let candidates = self.expired_keys(&*snapshot, now_ms).await?;
-        let (mut expired, mut count) = (Vec::new(), 0);
-        for (_, key) in entries.iter().take(limit) {
-            if expired.len() == MAX_EXPIRED {
-                break;
+        let mut count = entries.len().min(limit);
+        let is_candidate =
+            |place: &usize| candidates.as_ref().is_none_or(|all| all.contains(&entries[*place].1));
+        let places: Vec<usize> = (0..count).filter(is_candidate).collect();
+        let head_row = |place: &usize| RowName::Key(entries[*place].1.clone());
+        let mut expired = Vec::new();
+        for (index, place) in places.iter().enumerate() {
+            if let Some(next) = next_to_warm(index, &places) {
+                let rows = next.iter().map(|place| self.keys.row(&head_row(place)));
+                self.store.warm(Space::Exact, rows.collect()).await;
             }
-            count += 1;
-            if candidates.as_ref().is_none_or(|all| all.contains(key))
-                && let Some(StateRow::Key(head)) =
-                    self.row_in(&*snapshot, RowName::Key(key.clone())).await?
+            if let Some(StateRow::Key(head)) = self.row_in(&*snapshot, head_row(place)).await?
                 && head.has_expired(now_ms)
             {
-                expired.push((key.clone(), KeyState { head, value: None }));
+                expired.push((entries[*place].1.clone(), KeyState { head, value: None }));
+            }
+            if expired.len() == MAX_EXPIRED {
+                count = place + 1;
+                break;
             }
         }
         let last = entries[..count].last().filter(|_| count < entries.len());

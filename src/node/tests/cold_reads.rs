@@ -87,6 +87,47 @@ async fn the_minter_reads_its_record_while_another_replica_reads_the_heads() {
     }
 }
 
+fn whole_index(keys: &[KeyPath], is_count: bool) -> (List, IndexQuery) {
+    let selection = Selection {
+        bucket: keys[0].bucket.clone(),
+        prefix: Bytes::new(),
+        start: Bytes::new(),
+        end: None,
+        order: Order::Ascending,
+    };
+    let list = List {
+        selection,
+        limit: 1_000,
+        with_values: !is_count,
+        is_count,
+        cursor: None,
+        terms: terms(None),
+    };
+    let query = IndexQuery::new(IndexName::new("i").unwrap(), &QueryParts::default()).unwrap();
+    (list, query)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_count_in_an_exact_bucket_reads_expired_keys_at_the_same_time() {
+    let keys = keys(200);
+    let properties = json!({"exact": true, "indexes": {"i": {"fields": ["/t"]}}});
+    let world = filled(World::new(3), properties, &keys[..1]).await;
+    let writes = keys.iter().map(|key| {
+        let mut write = world.put(1, key, VALUE).write;
+        write.lifespan = "5s".parse().unwrap();
+        write
+    });
+    for outcome in world.member(1).node.write_all(writes.collect()).await {
+        outcome.expect("a quorum is up");
+    }
+    sleep(Duration::from_secs(5)).await;
+    evict(&world, &[1, 2, 3]);
+    let (list, query) = whole_index(&keys, true);
+    let (reads, page) = disk_reads_in_a_row(world.member(1).node.find(list, query)).await;
+    assert_eq!(page.unwrap().counted, 0);
+    assert!((1..=20).contains(&reads), "{reads}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_query_of_an_index_reads_its_keys_at_the_same_time() {
     for is_exact in [false, true] {
@@ -94,22 +135,7 @@ async fn a_query_of_an_index_reads_its_keys_at_the_same_time() {
         let properties = json!({"exact": is_exact, "indexes": {"i": {"fields": ["/t"]}}});
         let world = filled(World::new(3), properties, &keys).await;
         evict(&world, &[1, 2, 3]);
-        let selection = Selection {
-            bucket: keys[0].bucket.clone(),
-            prefix: Bytes::new(),
-            start: Bytes::new(),
-            end: None,
-            order: Order::Ascending,
-        };
-        let list = List {
-            selection,
-            limit: 100,
-            with_values: true,
-            is_count: false,
-            cursor: None,
-            terms: terms(None),
-        };
-        let query = IndexQuery::new(IndexName::new("i").unwrap(), &QueryParts::default()).unwrap();
+        let (list, query) = whole_index(&keys, false);
         let (reads, page) = disk_reads_in_a_row(world.member(1).node.find(list, query)).await;
         assert_eq!(page.unwrap().keys.len(), keys.len());
         assert!((1..=3).contains(&reads), "exact: {is_exact}: {reads}");
