@@ -6,8 +6,6 @@ spec:
   serviceName: starling-peers
   replicas: 3
   # The first pod can't become ready without the others.
-  # Begin a rollout only when all pods are ready. With this policy, it stops the highest pod without checking the others,
-  # unless the feature gate MaxUnavailableStatefulSet is on.
   podManagementPolicy: Parallel
   # Time for a restarted node to receive the writes that it missed, before the next one restarts.
   minReadySeconds: 30
@@ -22,7 +20,8 @@ spec:
       # Otherwise Kubernetes sets variables such as STARLING_PORT, which a node would read as settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 60
+      # A node normally stops within 15 s. This is the longest wait of `shutdown_keeps_quorum`.
+      terminationGracePeriodSeconds: 86400
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -83,6 +82,7 @@ spec:
               port: http
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: 60
           # A node sizes its caches by the memory limit.
           resources:
             requests:

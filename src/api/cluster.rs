@@ -170,27 +170,6 @@ pub struct NodeView {
     pub tls: Option<bool>,
 }
 
-impl NodeView {
-    /// The reason why the node is not a full replica yet.
-    pub fn why_behind(&self) -> Option<String> {
-        let status = self.status.as_ref();
-        let has_alarm = |kind: &str| status.is_some_and(|it| it.alarms.iter().any(|it| it == kind));
-        let why = match self.role {
-            _ if self.state != NodeState::Up => "is not up",
-            NodeRole::Candidate => "has not been added to the cluster",
-            NodeRole::Joining => "is receiving its data",
-            _ if status.is_some_and(|it| it.incomplete_partitions > 0) => "is being filled",
-            _ if status.is_some_and(|it| !it.takes_writes) => "refuses writes",
-            _ if has_alarm("missing-file") => "lacks a file",
-            _ if has_alarm("forbidden-file") => "has a file with a wrong owner or mode",
-            _ if self.http.is_none() => "has not announced its address yet",
-            _ if status.is_some_and(|it| !it.indexing.is_empty()) => "is building an index",
-            _ => &format!("has not caught up in exact bucket {}", status?.behind_in.first()?),
-        };
-        Some(format!("{} {why}", self.id))
-    }
-}
-
 /// A node's state according to the failure detector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]

@@ -30,6 +30,7 @@ pub mod log;
 pub mod problem;
 pub mod repair;
 pub mod replication;
+mod restarts;
 pub mod siblings;
 pub mod sites;
 pub mod status;

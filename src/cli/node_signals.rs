@@ -2,18 +2,46 @@
 //!
 //! | signal | effect |
 //! |---|---|
-//! | SIGTERM | stops the node after `shutdown_delay` |
-//! | SIGINT | stops the node without that delay |
+//! | SIGTERM | stops the node as `shutdown_keeps_quorum` and `shutdown_delay` say |
+//! | SIGINT | stops the node at once |
 //! | SIGHUP | reloads the settings of the logs. Stops the node only if its terminal has closed |
 
 use std::fs::File;
+use std::pin::pin;
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use super::signals::ignores_hangup;
+use starling_config::Settings;
 use starling_server::Controls;
+
+/// The waits between SIGTERM and the stop.
+#[derive(Clone, Copy)]
+pub(super) struct Termination {
+    keeps_quorum: bool,
+    delay: Duration,
+}
+
+impl Termination {
+    pub(super) fn of(settings: &Settings) -> Self {
+        Self { keeps_quorum: settings.shutdown_keeps_quorum, delay: settings.shutdown_delay }
+    }
+
+    async fn wait(self, controls: &Controls) {
+        // This comes before the delay, so that nodes that are told to stop together don't wait for each other.
+        if self.keeps_quorum {
+            controls.until_node_may_stop().await;
+        }
+        let delay = self.delay;
+        if !delay.is_zero() {
+            controls.begin_draining();
+            tracing::info!(?delay, "about to stop: /readyz returns 503, requests are still served");
+            sleep(delay).await;
+        }
+    }
+}
 
 /// The signal handlers of a node, installed on creation.
 pub(super) struct NodeSignals {
@@ -40,24 +68,19 @@ impl NodeSignals {
     pub(super) async fn until_stop(
         mut self,
         controls: &Controls,
-        delay: Duration,
+        termination: Termination,
         reload: impl Fn(),
     ) {
-        let mut stop_at = None;
+        // Some supervisors send SIGTERM twice. The second one must not shorten the waits.
+        let mut terminated = pin!(async {
+            self.terminate.recv().await;
+            termination.wait(controls).await;
+        });
         loop {
             tokio::select! {
                 biased;
                 _ = self.interrupt.recv() => return,
-                () = sleep_until(stop_at.unwrap_or_else(Instant::now)), if stop_at.is_some() => return,
-                // Some supervisors send SIGTERM twice. The second one must not shorten the delay.
-                _ = self.terminate.recv(), if stop_at.is_none() => {
-                    if delay.is_zero() {
-                        return;
-                    }
-                    controls.begin_draining();
-                    tracing::info!(?delay, "about to stop: /readyz returns 503, requests are still served");
-                    stop_at = Some(Instant::now() + delay);
-                }
+                () = &mut terminated => return,
                 _ = self.hangup.recv() => {
                     reload();
                     if self.ends_with_terminal && terminal_closes().await {

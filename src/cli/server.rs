@@ -10,7 +10,7 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, getppid, getrlimit, setrlim
 use tracing::{error, info, warn};
 
 use super::exit::{self, Outcome};
-use super::node_signals::NodeSignals;
+use super::node_signals::{NodeSignals, Termination};
 use super::output::tell;
 use starling_admin::errors::WrongUsage;
 use starling_admin::errors::in_one_line;
@@ -137,9 +137,11 @@ async fn serve(args: ServerArgs, format: &mut Option<LogFormat>) -> anyhow::Resu
     let audit = AuditLog::open(&settings)
         .context("audit.file must be in a folder that this user can write")?;
     let controls = Arc::new(Controls::new(log, audit));
-    let (signalled, delay) = (Arc::clone(&controls), settings.shutdown_delay);
-    let stop =
-        async move { signals.until_stop(&signalled, delay, || args.reload(&signalled)).await };
+    let signalled = Arc::clone(&controls);
+    let termination = Termination::of(&settings);
+    let stop = async move {
+        signals.until_stop(&signalled, termination, || args.reload(&signalled)).await
+    };
     starling_server::run(settings, start, controls, stop).await
 }
 

@@ -8,7 +8,7 @@ use super::value::{Sourced, Table, Value};
 
 /// The dotted keys of all single-valued settings. Per-bucket settings can be set only in the file, because bucket names
 /// are not valid in variable names.
-pub(super) const KEYS: [&str; 71] = [
+pub(super) const KEYS: [&str; 72] = [
     "id",
     "http",
     "peer",
@@ -40,6 +40,7 @@ pub(super) const KEYS: [&str; 71] = [
     "body_timeout",
     "idle_timeout",
     "shutdown_delay",
+    "shutdown_keeps_quorum",
     "gc_grace",
     "allow_short_gc_grace",
     "clock_shift_file",

@@ -166,6 +166,7 @@ fn read(mut root: Section<'_>) -> Settings {
         body_timeout: root.take_or("body_timeout", Duration::from_secs(10)),
         idle_timeout: root.take_or("idle_timeout", LEAST_IDLE),
         shutdown_delay: root.take_or("shutdown_delay", DurationOrZero(Duration::ZERO)).0,
+        shutdown_keeps_quorum: root.take_or("shutdown_keeps_quorum", false),
         gc_grace: root.take_or("gc_grace", Duration::from_secs(3_600)),
         clock_shift_file: root.take("clock_shift_file"),
         allow_short_gc_grace: root.take_or("allow_short_gc_grace", false),

@@ -98,6 +98,9 @@ pub struct Settings {
     pub idle_timeout: Duration,
     /// `shutdown_delay`: how long the node still serves after SIGTERM, while `/readyz` returns 503. Default 0.
     pub shutdown_delay: Duration,
+    /// `shutdown_keeps_quorum`: whether SIGTERM takes effect only once the other nodes have a quorum without this one.
+    /// Default false.
+    pub shutdown_keeps_quorum: bool,
     /// `gc_grace`: how long a deletion is kept before it is purged. At least 120 s, which is twice the longest request
     /// timeout. Default 1 h.
     pub gc_grace: Duration,

@@ -1,14 +1,25 @@
 //! The process state that signals and operators change at runtime. It survives when a node's store is reopened.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::sleep;
 
 use starling_config::Settings;
+use starling_node::Node;
+use starling_node::operation::Service as _;
+use starling_node::view::Readiness;
 use starling_telemetry::AuditLog;
 use starling_telemetry::tracing::LogFilter;
+
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub struct Controls {
     is_draining: AtomicBool,
+    node: Mutex<Weak<Node>>,
     /// `None` in a process that has no log.
     pub(super) log: Option<LogFilter>,
     /// `None`: writes are not logged.
@@ -19,6 +30,39 @@ impl Controls {
     /// The controls of a process with these logs.
     pub fn new(log: LogFilter, audit: Option<AuditLog>) -> Self {
         Self { log: Some(log), audit, ..Self::default() }
+    }
+
+    pub(super) fn attach(&self, node: &Arc<Node>) {
+        *self.node.lock() = Arc::downgrade(node);
+    }
+
+    /// Waits while a stop of the node would cost a quorum.
+    pub async fn until_node_may_stop(&self) {
+        let mut logged = String::new();
+        while let Some(reason) = self.why_node_is_needed().await {
+            if reason != logged {
+                tracing::warn!(
+                    reason,
+                    "the stop waits, because shutdown_keeps_quorum is on; SIGINT stops the node now"
+                );
+                logged = reason;
+            }
+            sleep(QUORUM_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// A node that is not ready or refuses writes is never needed, because a restart may be its remedy.
+    async fn why_node_is_needed(&self) -> Option<String> {
+        let node = self.node.lock().upgrade()?;
+        if matches!(node.readiness(), Readiness::NotReady(_)) {
+            return None;
+        }
+        let cluster = node.overview().await.ok()?;
+        let own_entry = cluster.own_entry()?;
+        if own_entry.status.as_ref().is_some_and(|status| !status.takes_writes) {
+            return None;
+        }
+        cluster.why_needed(own_entry)
     }
 
     /// From now on `/readyz` returns 503. Requests are still served.

@@ -458,6 +458,7 @@ impl Running {
         rest: Duration,
     ) -> anyhow::Result<NodeEnd> {
         tokio::spawn(service_manager::report(Arc::downgrade(&self.node)));
+        controls.attach(&self.node);
         let peers = listeners.peers.hand_to(&self.node);
         let (stopping, stopped) = tokio::sync::watch::channel(false);
         let wait = |mut stopped: tokio::sync::watch::Receiver<bool>| async move {

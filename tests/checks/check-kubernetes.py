@@ -33,6 +33,8 @@ SLOW_STREAMING = [
     "STARLING_STREAMING_MAX_BYTES_PER_SECOND=1KiB",
     "STARLING_STREAMING_MIN_BYTES_PER_SECOND=1KiB",
 ]
+# `shutdown_delay`, and the stop itself.
+LONGER_THAN_A_STOP_SECONDS = 8
 LARGE_VALUES = 100
 LARGE_VALUE = os.urandom(40_000)
 
@@ -193,20 +195,20 @@ class Check:
         require(sorted(self.machines()) == ["a", "b", "c"], f"the pods are on {self.machines()}")
 
     def a_pod_that_is_being_filled_blocks_evictions(self) -> None:
-        address = self.kubelet.containers["starling-0"].address
+        address = self.kubelet.containers["starling-1"].address
         for key in range(LARGE_VALUES):
             status, body = call(address, "PUT", f"/v1/kv/large/{key}?{PATIENT}", LARGE_VALUE)
             require(status == 204, f"a write got {status}: {body!r}")
         literals = [f"--from-literal={variable}" for variable in SLOW_STREAMING]
         self.plane.kubectl("create", "secret", "generic", "starling", *literals)
-        self.plane.request("DELETE", f"{DEFAULT}/persistentvolumeclaims/data-starling-2")
-        self.plane.add_volume("default", "data-starling-2")
-        self.replace("starling-2")
-        self.require_blocked_evictions("starling-2")
+        self.plane.request("DELETE", f"{DEFAULT}/persistentvolumeclaims/data-starling-0")
+        self.plane.add_volume("default", "data-starling-0")
+        self.replace("starling-0")
+        self.require_blocked_evictions("starling-0")
 
     def a_restart_does_not_end_the_block(self) -> None:
-        self.replace("starling-2")
-        self.require_blocked_evictions("starling-2")
+        self.replace("starling-0")
+        self.require_blocked_evictions("starling-0")
 
     def require_blocked_evictions(self, empty_pod: str) -> None:
         container = self.kubelet.containers[empty_pod]
@@ -219,13 +221,33 @@ class Check:
         wait_for("the budget", lambda: self.plane.get(BUDGET)["status"]["currentHealthy"] == 2)
         require(not self.may_evict("starling-1"), "the budget allows an eviction")
 
+    def a_rollout_waits_for_a_pod_that_is_being_filled(self) -> None:
+        highest = self.kubelet.containers["starling-2"]
+        log = self.plane.folder / "starling-2.log"
+        with self.steady_requests("waiting"):
+            self.plane.kubectl("rollout", "restart", "statefulset/starling")
+            wait_for("the rollout to begin", lambda: highest.is_stopping)
+            time.sleep(LONGER_THAN_A_STOP_SECONDS)
+            require(highest.process.poll() is None, "starling-2 has stopped beside an empty pod")
+            wait_for("the reason", lambda: "can't stop while starling-0" in log.read_text())
+            self.plane.request("DELETE", f"{DEFAULT}/secrets/starling")
+            self.replace("starling-0")
+            wait_for("the rollout", self.is_settled)
+
     def a_filled_pod_allows_evictions(self) -> None:
-        self.plane.request("DELETE", f"{DEFAULT}/secrets/starling")
-        self.replace("starling-2")
         wait_for("an eviction to be allowed", lambda: self.may_evict("starling-1"))
         with self.steady_requests("eviction"):
             self.replace("starling-1")
             wait_for("three ready pods", self.is_settled)
+
+    def all_pods_can_stop_and_start_together(self) -> None:
+        self.plane.kubectl("scale", "statefulset/starling", "--replicas=0")
+        wait_for("all pods to stop", lambda: not self.kubelet.containers)
+        self.plane.kubectl("scale", "statefulset/starling", "--replicas=3")
+        wait_for("three ready pods", self.is_settled)
+        address = self.kubelet.containers["starling-0"].address
+        response = call(address, "GET", f"/v1/kv/large/0?{PATIENT}")
+        require(response == (200, LARGE_VALUE), f"a read got {response[0]}")
 
     def four_and_five_pods_stay_apart(self) -> None:
         self.deploy("kubernetes", "large")
@@ -255,7 +277,9 @@ class Check:
             self.a_drain_fails_no_request_and_keeps_the_pods_apart,
             self.a_pod_that_is_being_filled_blocks_evictions,
             self.a_restart_does_not_end_the_block,
+            self.a_rollout_waits_for_a_pod_that_is_being_filled,
             self.a_filled_pod_allows_evictions,
+            self.all_pods_can_stop_and_start_together,
             self.four_and_five_pods_stay_apart,
         ):
             started = time.monotonic()

@@ -48,6 +48,27 @@ async fn during_the_shutdown_delay_a_node_is_not_ready_and_serves() {
 }
 
 #[tokio::test]
+async fn a_node_that_keeps_the_quorum_stops_only_when_the_others_can_do_without_it() {
+    let mut cluster = Cluster::with(3, "shutdown_keeps_quorum = true\n").await;
+    cluster.kill9(2);
+    cluster.wait_state(0, 2, "down").await;
+    cluster.signal(0, Signal::TERM);
+    logs(&cluster, "can't stop while node-3 is not up").await;
+    cluster.ask(0, Request::get("/readyz")).await.expect(200);
+    cluster.ask(1, Request::put("/v1/kv/b/k", "v")).await.expect(204);
+    cluster.launch(2);
+    cluster.wait_node_ready(2).await;
+    assert!(cluster.ended(0).await.success());
+
+    cluster.wait_state(1, 0, "down").await;
+    cluster.signal(1, Signal::TERM);
+    cluster.signal(1, Signal::INT);
+    assert!(cluster.ended(1).await.success());
+    // The last node has no quorum to keep.
+    assert!(cluster.sigterm(2).await.success());
+}
+
+#[tokio::test]
 async fn sighup_reloads_the_filter_and_wrong_settings_change_nothing() {
     let cluster = Cluster::start(1).await;
     cluster.write_settings(0, "log.filter = \"info,starling::http=debug\"\n");

@@ -12,10 +12,10 @@ use crate::output::{self, tell};
 use starling_admin::client::{Client, read, send};
 use starling_admin::errors::WrongUsage;
 use starling_admin::polling::{self, NotYet, PATIENCE, fetch, fetch_local};
-use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView};
+use starling_api::cluster::{ClusterView, NodeState, NodeView};
 use starling_api::repair::RepairView;
 use starling_api::verdict::Severity;
-use starling_types::{NodeId, STARTS_SINCE, Ttl};
+use starling_types::{NodeId, Ttl};
 
 /// Waits until a node is ready, all others see it, its replicas are equal to theirs, and it can stop without costing
 /// a quorum. Run it before and after each restart.
@@ -94,7 +94,7 @@ impl Wait<'_> {
         for (node, client) in nodes.iter().zip(&clients) {
             let repair: RepairView = read(&fetch_local(client, "/v1/repair").await?)?;
             let is_up = |id: &NodeId| {
-                members(&cluster).any(|it| it.id == *id && it.state != NodeState::Down)
+                cluster.members().any(|it| it.id == *id && it.state != NodeState::Down)
             };
             let mut pairs = repair.pairs.iter().filter(|pair| is_up(&pair.node));
             if let Some(pair) =
@@ -108,11 +108,11 @@ impl Wait<'_> {
 
     /// Checks that every live node sees the awaited nodes as up.
     async fn check_seen(&self, cluster: &ClusterView, awaited: &[&NodeView]) -> anyhow::Result<()> {
-        for node in members(cluster).filter(|node| node.state == NodeState::Up) {
+        for node in cluster.members().filter(|node| node.state == NodeState::Up) {
             let client = self.args.node.endpoints().client_for(cluster, node)?;
             let theirs: ClusterView = read(&fetch_local(&client, "/v1/cluster").await?)?;
             let is_seen =
-                |id: &NodeId| members(&theirs).any(|it| it.id == *id && it.state == NodeState::Up);
+                |id: &NodeId| theirs.members().any(|it| it.id == *id && it.state == NodeState::Up);
             if let Some(unseen) = awaited.iter().find(|it| !is_seen(&it.id)) {
                 bail!(NotYet(format!("{} does not see {} yet", node.id, unseen.id)));
             }
@@ -135,10 +135,6 @@ async fn begin_comparing(clients: &[Client]) -> anyhow::Result<Instant> {
     Ok(begun)
 }
 
-fn members(cluster: &ClusterView) -> impl Iterator<Item = &NodeView> {
-    cluster.nodes.iter().filter(|node| node.role != NodeRole::Candidate)
-}
-
 /// The nodes to wait for. Fails with `NotYet` until the cluster sees them as healthy.
 fn awaited<'a>(
     cluster: &'a ClusterView,
@@ -146,7 +142,7 @@ fn awaited<'a>(
 ) -> anyhow::Result<Vec<&'a NodeView>> {
     let nodes: Vec<&NodeView> = match only {
         Some(id) => cluster.nodes.iter().filter(|node| node.id == *id).collect(),
-        None => members(cluster).collect(),
+        None => cluster.members().collect(),
     };
     if nodes.is_empty() {
         let names: Vec<&str> = cluster.nodes.iter().map(|node| node.id.as_str()).collect();
@@ -155,24 +151,16 @@ fn awaited<'a>(
             names.join(", ")
         )));
     }
-    let missing_of = |node: &NodeView| {
-        node.why_behind().or_else(|| unreported(cluster, node)).or_else(|| damaged(cluster, node))
-    };
     // A node with a new disk is listed twice. The last entry is more informative.
-    if let Some(missing) = nodes.iter().rev().find_map(|node| missing_of(node)) {
+    if let Some(missing) = nodes.iter().rev().find_map(|node| cluster.why_unhealthy(node)) {
         bail!(not_yet(cluster, missing));
     }
     ensure!(
         only.is_some() || cluster.transition.is_none(),
         not_yet(cluster, "a transition is running".into())
     );
-    // Wait for `may_stop` only while some node or link is unhealthy. Otherwise the command would never finish in a
-    // cluster of one or two nodes, where `may_stop` is always false.
-    let needed = nodes.iter().find(|node| !node.may_stop);
-    let missing =
-        members(cluster).find_map(missing_of).or_else(|| members(cluster).find_map(dead_link_of));
-    if let Some((needed, missing)) = needed.zip(missing) {
-        bail!(not_yet(cluster, format!("{} can't stop while {missing}", needed.id)));
+    if let Some(why) = nodes.iter().find_map(|node| cluster.why_needed(node)) {
+        bail!(not_yet(cluster, why));
     }
     Ok(nodes)
 }
@@ -183,25 +171,6 @@ fn not_yet(cluster: &ClusterView, why: String) -> NotYet {
         Some(verdict) => format!("{why}. {} See `starling cluster status`", verdict.sentence),
         None => why,
     })
-}
-
-/// Names a node that has sent no status since its start, so that nobody knows what it lacks. The nodes of an older
-/// cluster may never send one.
-fn unreported(cluster: &ClusterView, node: &NodeView) -> Option<String> {
-    let is_expected = cluster.feature_level >= STARTS_SINCE.get();
-    (is_expected && node.status.is_none()).then(|| format!("{} has not reported yet", node.id))
-}
-
-/// Names a node whose damaged keys count towards no read yet. No wait helps while a node is down, or if a key is lost.
-fn damaged(cluster: &ClusterView, node: &NodeView) -> Option<String> {
-    let keys = node.status.as_ref()?.damaged_keys;
-    let is_under_way = members(cluster).all(|it| it.state == NodeState::Up)
-        && cluster.verdict.as_ref().is_some_and(|it| it.code != "damaged-keys");
-    (keys > 0 && is_under_way).then(|| format!("{} is replacing damaged records", node.id))
-}
-
-fn dead_link_of(node: &NodeView) -> Option<String> {
-    Some(format!("{} does not reach {}", node.id, node.status.as_ref()?.unreached.first()?))
 }
 
 #[cfg(test)]

@@ -30,8 +30,7 @@ impl CatchingUp {
 
     /// Notes the present state of the cluster, and returns whether the probe passes.
     pub fn passes_in(&self, cluster: &ClusterView) -> bool {
-        // A node with a new disk is listed twice, and its present entry comes last.
-        let this = cluster.nodes.iter().rfind(|node| node.id == cluster.this_node);
+        let this = cluster.own_entry();
         let mut up = cluster.nodes.iter().filter(|node| node.state == NodeState::Up);
         let has_caught_up = this.is_some_and(|it| it.status.is_some() && it.why_behind().is_none());
         self.note(has_caught_up, up.all(|node| node.why_behind().is_some()))
