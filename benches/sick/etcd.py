@@ -13,7 +13,7 @@ from chaos.nodes import Process, spawn
 from .load import Request, Workload
 from .store import Store
 
-LEADER, FOLLOWER = "etcd, leader", "etcd, follower"
+LEADER, FOLLOWER = "etcd, its leader is hit", "etcd, a follower is hit"
 
 
 def encoded(text: object) -> str:

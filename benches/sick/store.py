@@ -14,12 +14,13 @@ from chaos.calls import call, until
 from chaos.nodes import Process, reserve_ports, spawn
 from chaos.sickness import FOR_EVER_MS
 
-from .load import Workload
+from .load import Workload, run_load
 
 T = TypeVar("T")
 
 MOST_NODES = 9
 SET_UP_SECONDS = 120
+WARM_UP_SECONDS = 1
 FLAP_MS = 1500
 # The kind and the amount of each sickness.
 SICKNESSES = {
@@ -98,6 +99,15 @@ class Store(ABC):
 
     def wait_until_healthy(self) -> None:
         self.wait("all nodes are healthy", lambda: all(map(self.is_healthy, self.nodes)))
+
+    def warmed_up(self, role: str, rate: int) -> tuple[int, Workload, list[int]]:
+        """Returns the node with this role, its workload, and the ports of the other nodes."""
+        self.wait_until_healthy()
+        faulty = self.node_with(role)
+        workload = self.workload(faulty)
+        ports = [self.port(node) for node in self.nodes if node != faulty]
+        run_load(workload, ports, rate, WARM_UP_SECONDS)
+        return faulty, workload, ports
 
     def start(self, node: int) -> None:
         self.node_folder(node).mkdir(exist_ok=True)
