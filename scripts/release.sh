@@ -13,7 +13,7 @@ usage() {
 Usage: scripts/release.sh [FILE]
 
 Builds starling twice, with a few minutes of load on three nodes in between, and writes the binary to FILE
-($TARGET/dist/starling). Quorum writes and reads cost it a tenth to a fifth
+($TARGET/dist/starling). Quorum writes and reads cost it a tenth to a seventh
 less than a build with the profile "dist" alone. Takes more than half an hour on 2 cores, and longer the first
 time, for RocksDB.
 
