@@ -1,11 +1,13 @@
 """An open loop: requests are due at fixed times, and their latency counts from then."""
 
+import gc
 import json
 import random
 import time
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from http.client import HTTPConnection, HTTPException
 
@@ -64,6 +66,16 @@ class Connections:
         return None if response.status <= 300 else str(response.status)
 
 
+@contextmanager
+def without_garbage_collection() -> Iterator[None]:
+    """A collection stops all threads of this program, and that would count as the store's latency."""
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.enable()
+
+
 def run_load(workload: Workload, ports: Sequence[int], rate: int, seconds: int) -> list[Sample]:
     """Sends `rate` requests a second of each kind, to random nodes. Waits for the last response."""
     nodes = [Connections(port) for port in ports]
@@ -78,7 +90,7 @@ def run_load(workload: Workload, ports: Sequence[int], rate: int, seconds: int) 
         return Sample(kind, second, 1000 * (time.monotonic() - due), 1000 * late, error)
 
     sent = []
-    with ThreadPoolExecutor(total_rate * (TIMEOUT_SECONDS + 1)) as threads:
+    with without_garbage_collection(), ThreadPoolExecutor(total_rate * (TIMEOUT_SECONDS + 1)) as threads:
         for number in range(total_rate * seconds):
             # In a fixed order, a kind would always meet the same moment of a periodic fault.
             if number % len(kinds) == 0:
