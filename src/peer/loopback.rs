@@ -14,6 +14,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +38,9 @@ use starling_types::{MessageVersions, Release};
 
 /// Delays of at least this length can be cut short by [`LoopbackNetwork::hurry`].
 const LONG_DELAY: Duration = Duration::from_secs(1);
+
+/// Matches the real transport's default.
+const PING_AFTER: Duration = Duration::from_millis(200);
 
 /// The network that connects the nodes attached to it. Clones are the same network.
 #[derive(Clone)]
@@ -173,7 +177,11 @@ impl LoopbackNetwork {
             return self.break_one(&direction, &request, answered);
         }
         self.state.lock().saw(&direction, Happening::Arrived, &request);
-        let answer = handler.call(Caller::Unproven, request).await;
+        let answer = tokio::select! {
+            biased;
+            answer = Arc::clone(&handler).call(Caller::Unproven, request) => answer,
+            never = self.ping_while(&direction, &*handler, || !answered.is_closed()) => match never {},
+        };
         if passage.breaks == Some(Breaks::After) {
             return self.break_one(&direction, &answer, answered);
         }
@@ -189,6 +197,32 @@ impl LoopbackNetwork {
             // The caller may be gone.
             drop(answered.send(Ok(answer)));
         }
+    }
+
+    /// Pings the node that handles a request, as a real connection does. Otherwise a healthy node would look stalled
+    /// while it waits for a disk or for a third node.
+    async fn ping_while(
+        &self,
+        direction: &Direction,
+        handler: &dyn Handler,
+        is_awaited: impl Fn() -> bool,
+    ) -> Infallible {
+        while is_awaited() {
+            sleep(PING_AFTER).await;
+            if self.carries_ping(direction).await {
+                handler.pong().await;
+                if self.carries_ping(&direction.back()).await {
+                    self.state.lock().note_pong(direction, Instant::now());
+                }
+            }
+        }
+        pending().await
+    }
+
+    /// Sends a ping or a pong one way. False if the link is cut.
+    async fn carries_ping(&self, direction: &Direction) -> bool {
+        let delay = self.state.lock().ping_delay(direction);
+        self.land(direction, delay).await.is_some()
     }
 
     /// Delivers a request a second time, unless another process has the address by then. Its answer is

@@ -128,6 +128,12 @@ pub trait Handler: Send + Sync + 'static {
     /// Takes a one-way message. Called on the task that reads the connection: must neither block
     /// nor take long.
     fn receive(self: Arc<Self>, caller: &Caller, message: Bytes);
+
+    /// Resolves when the node's process can respond to a ping. Only [`crate::loopback`] calls this: a real connection
+    /// stops with its process, and responds to pings by itself.
+    fn pong(&self) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::ready(()))
+    }
 }
 
 /// Why a call failed, and whether the peer may still have executed it.

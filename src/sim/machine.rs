@@ -112,6 +112,10 @@ impl Handler for Inbox {
             tokio::spawn(self.process.run(async move { node.receive(&caller, message) }));
         }
     }
+
+    fn pong(&self) -> BoxFuture<'static, ()> {
+        Box::pin(self.process.run(std::future::ready(())))
+    }
 }
 
 pub struct Machine {

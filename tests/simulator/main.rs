@@ -13,4 +13,5 @@ mod levels;
 mod parsers;
 mod planted_bugs;
 mod sessions;
+mod sick_nodes;
 mod sites;

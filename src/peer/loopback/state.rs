@@ -163,8 +163,8 @@ struct Figures {
     /// The last attempt was refused.
     refused: bool,
     refusals: u64,
-    /// When the current silence began. It is reset by each response, and by a call that is sent while no other call is
-    /// in flight.
+    /// When the current silence began. It is reset by each response or pong, and by a call that is sent while no other
+    /// call is in flight.
     quiet_since: Option<Instant>,
     /// Notified when the calls in flight break.
     breaks: Arc<Notify>,
@@ -296,6 +296,11 @@ impl NetworkState {
         self.faults.get(direction).unwrap_or(&self.climate).pass(&mut self.random)
     }
 
+    /// The longest usual delay. Pings draw no random numbers, so they don't change the fate of other messages.
+    pub(super) fn ping_delay(&self, direction: &Direction) -> Duration {
+        *self.faults.get(direction).unwrap_or(&self.climate).delay.end()
+    }
+
     /// The handler for a message that arrives now. `None` if the receiver is detached or the link is cut.
     pub(super) fn arrival(&self, direction: &Direction) -> Option<Arc<dyn Handler>> {
         let attached = self.nodes.get(&direction.to)?;
@@ -359,6 +364,10 @@ impl NetworkState {
         } else {
             figures.failures += 1;
         }
+    }
+
+    pub(super) fn note_pong(&mut self, direction: &Direction, now: Instant) {
+        self.figures.entry(direction.clone()).or_default().quiet_since = Some(now);
     }
 
     pub(super) fn condition(&self, direction: &Direction, now: Instant) -> Condition {

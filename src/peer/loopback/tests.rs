@@ -161,6 +161,29 @@ async fn silence_with_calls_in_flight_is_a_stall() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_handler_is_not_a_stalled_peer() {
+    let pair = pair(2 * SECOND);
+    let _call = tokio::spawn(pair.call());
+    for _ in 0..9 {
+        sleep(SECOND / 10).await;
+        assert_eq!(pair.transport.condition(&pair.b), Condition::Good);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cut_in_either_direction_stalls_a_peer_with_a_slow_handler() {
+    for is_way_back in [false, true] {
+        let pair = pair(2 * SECOND);
+        let _call = tokio::spawn(pair.call());
+        sleep(SECOND / 4).await;
+        let (from, to) = if is_way_back { (&pair.b, &pair.a) } else { (&pair.a, &pair.b) };
+        pair.network.cut(from, to);
+        sleep(SECOND / 2).await;
+        assert_eq!(pair.transport.condition(&pair.b), Condition::Stalled);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn delays_add_up_over_both_ways() {
     let pair = pair(Duration::ZERO);
     let ms = Duration::from_millis;
