@@ -30,7 +30,7 @@ impl Termination {
     }
 
     async fn wait(self, controls: &Controls) {
-        // This comes before the delay, so that nodes that are told to stop together don't wait for each other.
+        // This comes before the delay, so that a node stays ready while it waits.
         if self.keeps_quorum {
             controls.until_node_may_stop().await;
         }

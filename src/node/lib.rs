@@ -92,6 +92,8 @@ use self::replica::{HintStore, Replica};
 use self::runtime::Runtime;
 use self::sites::Sharing;
 use self::transfer::Transfer;
+use self::view::Readiness;
+use starling_peer::messages::StopStage;
 
 /// A node. Made by [`Node::open`], brought to service by [`Node::start`].
 pub struct Node {
@@ -138,6 +140,16 @@ impl Node {
     /// Whether the files that the store has given up may hold keys that no replica has. `None` until that is known.
     pub async fn may_have_lost_keys(&self) -> Option<bool> {
         self.overview.may_have_lost_keys().await
+    }
+
+    /// Tells the peers that this node is about to stop, unless the stop could cost a quorum. Returns the reason to wait,
+    /// and to call this again. A node that is not ready never waits, because a restart may be its remedy.
+    pub async fn claim_stop(&self) -> Option<String> {
+        if matches!(self.readiness_view(), Readiness::NotReady(_)) {
+            self.overview.announce_stop(StopStage::Stopping);
+            return None;
+        }
+        self.overview.claim_stop(self.why_unsure()).await
     }
 
     /// Counts a finished client request. `operation` and `outcome` are as in the metrics.

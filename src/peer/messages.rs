@@ -72,7 +72,7 @@ pub use starts::{
     Greeting, GreetingAnswer, LastDeletion, Mark, Newcomer, Opinion, PurgeNumbers, StartReport,
     VnodeDetails, lacks_unnoticed,
 };
-pub use status::{Comparison, KeptHints, Requests, StartStage, Status, Task, VnodeSet};
+pub use status::{Comparison, KeptHints, Requests, StartStage, Status, StopStage, Task, VnodeSet};
 pub use unbundled::BundleForm;
 pub use upgrade::{Abilities, UpgradeAsk};
 

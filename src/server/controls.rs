@@ -9,8 +9,6 @@ use tokio::time::sleep;
 
 use starling_config::Settings;
 use starling_node::Node;
-use starling_node::operation::Service as _;
-use starling_node::view::Readiness;
 use starling_telemetry::AuditLog;
 use starling_telemetry::tracing::LogFilter;
 
@@ -39,7 +37,7 @@ impl Controls {
     /// Waits while a stop of the node would cost a quorum.
     pub async fn until_node_may_stop(&self) {
         let mut logged = String::new();
-        while let Some(reason) = self.why_node_is_needed().await {
+        while let Some(reason) = self.claim_stop().await {
             if reason != logged {
                 tracing::warn!(
                     reason,
@@ -51,18 +49,10 @@ impl Controls {
         }
     }
 
-    /// A node that is not ready or refuses writes is never needed, because a restart may be its remedy.
-    async fn why_node_is_needed(&self) -> Option<String> {
+    /// Does not hold the node between attempts, so that its store can be reopened.
+    async fn claim_stop(&self) -> Option<String> {
         let node = self.node.lock().upgrade()?;
-        if matches!(node.readiness(), Readiness::NotReady(_)) {
-            return None;
-        }
-        let cluster = node.overview().await.ok()?;
-        let own_entry = cluster.own_entry()?;
-        if own_entry.status.as_ref().is_some_and(|status| !status.takes_writes) {
-            return None;
-        }
-        cluster.why_needed(own_entry)
+        node.claim_stop().await
     }
 
     /// From now on `/readyz` returns 503. Requests are still served.

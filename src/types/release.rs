@@ -150,6 +150,9 @@ pub const PACKS_SINCE: FeatureLevel = FeatureLevel(5);
 /// From this level on, the cluster knows which buckets have a history, and how old it is.
 pub const HISTORY_AGES_SINCE: FeatureLevel = FeatureLevel(5);
 
+/// From this level on, a node's status tells whether the node is about to stop.
+pub const STOP_STAGES_SINCE: FeatureLevel = FeatureLevel(5);
+
 /// From this level on, nodes tell each other their clocks, and a majority outvotes a wrong one.
 pub const CLOCK_VOTES_SINCE: FeatureLevel = FeatureLevel(5);
 

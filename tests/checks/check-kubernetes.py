@@ -15,6 +15,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
@@ -194,6 +195,21 @@ class Check:
             wait_for("the drained pod", self.is_settled)
         require(sorted(self.machines()) == ["a", "b", "c"], f"the pods are on {self.machines()}")
 
+    def a_rollout_that_begins_during_a_drain_fails_no_request(self) -> None:
+        evicted = self.kubelet.containers["starling-0"]
+        highest = self.kubelet.containers["starling-2"]
+        machine = self.pods()["starling-0"]["spec"]["nodeName"]
+        with self.steady_requests("overlap"), ThreadPoolExecutor() as background:
+            drain = background.submit(self.plane.drain, machine)
+            wait_for("the eviction", lambda: evicted.is_stopping)
+            self.plane.kubectl("rollout", "restart", "statefulset/starling")
+            wait_for("the rollout to begin", lambda: highest.is_stopping)
+            time.sleep(LONGER_THAN_A_STOP_SECONDS)
+            require(highest.process.poll() is None, "starling-2 has stopped beside an evicted pod")
+            drain.result()
+            self.plane.kubectl("uncordon", machine)
+            wait_for("the rollout", self.is_settled)
+
     def a_pod_that_is_being_filled_blocks_evictions(self) -> None:
         address = self.kubelet.containers["starling-1"].address
         for key in range(LARGE_VALUES):
@@ -275,6 +291,7 @@ class Check:
             self.a_pod_has_a_folder_for_temporary_files,
             self.a_rollout_fails_no_request,
             self.a_drain_fails_no_request_and_keeps_the_pods_apart,
+            self.a_rollout_that_begins_during_a_drain_fails_no_request,
             self.a_pod_that_is_being_filled_blocks_evictions,
             self.a_restart_does_not_end_the_block,
             self.a_rollout_waits_for_a_pod_that_is_being_filled,

@@ -12,6 +12,7 @@ mod groups;
 mod histories;
 mod leaders;
 mod own;
+mod stops;
 mod verdict;
 mod views;
 
@@ -25,6 +26,7 @@ use tokio::time::Instant;
 
 use self::alarms::Alarms;
 use self::copies::{Counted, Lacking};
+use self::stops::RequestedStop;
 use crate::buckets::Buckets;
 use crate::cluster::Topology;
 use crate::disk::Disk;
@@ -71,6 +73,7 @@ pub struct Overview {
     reported: Mutex<BTreeMap<NodeId, ReportedStatus>>,
     /// When the nodes were last polled. Locked during a poll, so that concurrent callers share its results.
     asked: tokio::sync::Mutex<Option<Instant>>,
+    stop: Mutex<Option<RequestedStop>>,
 }
 
 /// A node's own status report.
@@ -106,6 +109,7 @@ impl Overview {
             own: Mutex::default(),
             reported: Mutex::default(),
             asked: tokio::sync::Mutex::default(),
+            stop: Mutex::default(),
             repair: Arc::clone(repair),
             transfer: Arc::clone(transfer),
             topology: Arc::clone(topology),

@@ -35,7 +35,8 @@ impl Overview {
             *self.own.lock() = Some(fresh.clone());
             fresh
         });
-        Ok(Status { now_ms: Some(self.runtime.clock.wall_ms()), ..status })
+        let now_ms = Some(self.runtime.clock.wall_ms());
+        Ok(Status { now_ms, stop: self.stop_stage(&layout), ..status })
     }
 
     /// Responds to a peer's status request, if this node is still starting.
@@ -107,6 +108,7 @@ impl Overview {
             symptom: *self.runtime.symptom.lock(),
             expired: self.replica.most_expired(),
             history_ages_ms: self.histories.ages_ms(),
+            stop: None,
         }
     }
 

@@ -50,6 +50,7 @@ mod sick_nodes;
 mod sites;
 mod skipping;
 mod snapshots;
+mod stops;
 mod strangers;
 mod topology;
 mod touches;

@@ -78,6 +78,17 @@ pub struct Status {
     pub expired: Option<(Bucket, u64)>,
     /// The age of each history that a follower has reported to this node, in ms.
     pub history_ages_ms: Vec<(Bucket, u64)>,
+    /// Set once a node with `shutdown_keeps_quorum` has got SIGTERM. `None` below feature level 5.
+    pub stop: Option<StopStage>,
+}
+
+/// The progress of a stop that must not cost a quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StopStage {
+    /// The node stays for now.
+    Waiting,
+    /// The node is stopping, or is deciding whether it may.
+    Stopping,
 }
 
 /// The startup stage of a node that does not serve yet.
@@ -225,6 +236,7 @@ impl From<Tagged> for Status {
             symptom: fields.get(61),
             expired: fields.get(62),
             history_ages_ms: fields.get(63).unwrap_or_default(),
+            stop: fields.get(64),
         }
     }
 }
@@ -293,6 +305,9 @@ impl From<Status> for Tagged {
         }
         if !status.history_ages_ms.is_empty() {
             fields.set(63, &status.history_ages_ms);
+        }
+        if let Some(stop) = &status.stop {
+            fields.set(64, stop);
         }
         fields
     }
