@@ -142,8 +142,8 @@ impl Node {
         self.overview.may_have_lost_keys().await
     }
 
-    /// Tells the peers that this node is about to stop, unless the stop could cost a quorum. Returns the reason to wait,
-    /// and to call this again. A node that is not ready never waits, because a restart may be its remedy.
+    /// Announces this node's stop to its peers. If the stop has to wait, returns the reason: the caller then tries again
+    /// later. A node that is not ready never waits, because a restart may be its remedy.
     pub async fn claim_stop(&self) -> Option<String> {
         if matches!(self.readiness_view(), Readiness::NotReady(_)) {
             self.overview.announce_stop(StopStage::Stopping);

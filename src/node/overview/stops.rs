@@ -14,8 +14,8 @@ use crate::view::{ClusterView, NodeState};
 use starling_peer::messages::StopStage;
 use starling_types::{NodeId, STOP_STAGES_SINCE};
 
-/// For this long after the stop was requested, a silent peer may be one that has just stopped, and is not declared
-/// down yet. Later it is ignored, because a restart of this node may be the remedy for the silence.
+/// The longest time for which a silent peer delays a stop. That peer may have just stopped, and not be declared down
+/// yet. The wait is limited, because a restart of this node may end the silence.
 const SILENCE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The longest random pause after a withdrawal. Without it, two nodes could withdraw for each other in every attempt.
@@ -28,7 +28,7 @@ pub(super) struct RequestedStop {
 }
 
 impl Overview {
-    /// Tells the peers that this node stops, unless it has to wait. Returns the reason for the wait.
+    /// Announces this node's stop. If the stop has to wait, withdraws the announcement and returns the reason.
     pub async fn claim_stop(&self, unready: Option<String>) -> Option<String> {
         let requested_at = self.announce_stop(StopStage::Stopping);
         let reason = self.why_stop_waits(unready, requested_at).await?;
@@ -37,7 +37,7 @@ impl Overview {
         Some(reason)
     }
 
-    /// Returns the time of the first announcement.
+    /// Sets the stage that peers see. Returns the time when the stop was first requested.
     pub fn announce_stop(&self, stage: StopStage) -> Instant {
         let mut stop = self.stop.lock();
         let at = stop.map_or_else(Instant::now, |stop| stop.at);
