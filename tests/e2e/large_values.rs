@@ -141,7 +141,8 @@ async fn expired_values_free_their_space_by_themselves_and_a_retry_revives_none(
     assert!(expired_bytes(&cluster).await.is_null());
 }
 
-/// Only both parts together are half of the records, which the store frees without a wait.
+/// Only both parts together are half of the records, which the store frees without a wait. It may do so while the deletes
+/// go on. Up to as many deleted values as live ones can then stay, so 200 live values leave the size of about 400.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn small_values_that_were_deleted_before_and_after_a_restart_are_freed_together() {
     const SMALL_BYTES: usize = 10_000;
@@ -150,7 +151,7 @@ async fn small_values_that_were_deleted_before_and_after_a_restart_are_freed_tog
         let value = incompressible(&key.to_string(), SMALL_BYTES);
         cluster.ask(0, Request::put(format!("/v1/kv/b/{key}"), value)).await.expect(204);
     }
-    for part in [0..300, 300..600] {
+    for part in [0..400, 400..800] {
         assert!(cluster.sigterm(0).await.success());
         cluster.launch(0);
         cluster.wait_ready().await;
