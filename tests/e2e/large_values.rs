@@ -142,7 +142,7 @@ async fn expired_values_free_their_space_by_themselves_and_a_retry_revives_none(
 }
 
 /// Only both parts together are half of the records, which the store frees without a wait. It may do so while the deletes
-/// go on. Up to as many deleted values as live ones can then stay, so 200 live values leave the size of about 400.
+/// go on. Later deletes then stay on disk unless they are half again. So about 400 values may remain, of which 200 are live.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn small_values_that_were_deleted_before_and_after_a_restart_are_freed_together() {
     const SMALL_BYTES: usize = 10_000;
