@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from .pidfds import pidfd_open, pidfd_send_signal
+
 # The offsets in a node's file of delays, as in delays.h.
 OFFSETS = {"slow-sync": 0, "slow-read": 8}
 # A sync with this delay hangs.
@@ -48,11 +50,11 @@ def set_disk_delay(file: Path, kind: str, ms: int) -> None:
 async def starve(process: int, percent: int) -> None:
     """Runs until it is cancelled. `process` is a pidfd, so that no later owner of the id gets a signal."""
     while True:
-        signal.pidfd_send_signal(process, signal.SIGSTOP)
+        pidfd_send_signal(process, signal.SIGSTOP)
         try:
             await asyncio.sleep(PERIOD_SECONDS * percent / 100)
         finally:
-            signal.pidfd_send_signal(process, signal.SIGCONT)
+            pidfd_send_signal(process, signal.SIGCONT)
         await asyncio.sleep(PERIOD_SECONDS * (100 - percent) / 100)
 
 
@@ -98,7 +100,7 @@ class Sicknesses:
         with contextlib.suppress(ProcessLookupError), contextlib.ExitStack() as stack:
             process = None
             if sickness.kind == "starve":
-                process = os.pidfd_open(int((self.folder / f"node-{sickness.node}/pid").read_text()))
+                process = pidfd_open(int((self.folder / f"node-{sickness.node}/pid").read_text()))
                 stack.callback(os.close, process)
             while True:
                 with contextlib.suppress(TimeoutError):

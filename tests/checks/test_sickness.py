@@ -103,3 +103,9 @@ class SickNodes(unittest.IsolatedAsyncioTestCase):
         process.kill()
         process.wait()
         await until(lambda: not list(self.sicknesses.active()))
+
+    async def test_a_process_that_has_ended_is_not_starved(self):
+        process = self.start("pass")
+        process.wait()
+        await self.sicknesses.begin(Sickness("starve", 1, 50))
+        self.assertEqual(list(self.sicknesses.active()), [])
