@@ -3,19 +3,18 @@ package main
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"encoding/base64"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	mathrand "math/rand"
+	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"strconv"
 	"sync/atomic"
 	"time"
+	"uuid"
 )
 
 // A node that takes longer counts as failed, and the request goes to the next one.
@@ -66,14 +65,10 @@ func (c *Client) Update(ctx context.Context, bucket, key string, change func([][
 
 // replace makes one attempt at a compare-and-set.
 func (c *Client) replace(ctx context.Context, bucket, key string, old Entry, value []byte) error {
-	var id [16]byte
-	if _, err := rand.Read(id[:]); err != nil {
-		return err
-	}
 	header := old.condition.Clone()
 	header.Set("Content-Type", "application/json")
 	// Each attempt has a new key. All resends in c.do have the same one.
-	header.Set("Idempotency-Key", hex.EncodeToString(id[:]))
+	header.Set("Idempotency-Key", uuid.New().String())
 
 	res, inDoubt, err := c.do(ctx, request{http.MethodPut, keyPath(bucket, key), header, value})
 	if err == nil {
@@ -188,9 +183,8 @@ func (c *Client) do(ctx context.Context, req request) (res response, inDoubt boo
 				return res, inDoubt, nil
 			}
 			inDoubt, err = inDoubt || res.maybeApplied(), res.problem()
-			if seconds, _ := strconv.Atoi(res.header.Get("Retry-After")); seconds > waitSeconds {
-				waitSeconds = seconds
-			}
+			seconds, _ := strconv.Atoi(res.header.Get("Retry-After"))
+			waitSeconds = max(waitSeconds, seconds)
 		}
 		pause(ctx, time.Duration(waitSeconds)*time.Second)
 	}
@@ -221,9 +215,8 @@ func (c *Client) send(ctx context.Context, node string, req request) (response, 
 
 // pause adds a random time to least, so that competing writers don't retry in step.
 func pause(ctx context.Context, least time.Duration) {
-	random := mathrand.New(mathrand.NewSource(time.Now().UnixNano()))
 	select {
-	case <-time.After(least + time.Duration(random.Intn(100))*time.Millisecond):
+	case <-time.After(least + rand.N(100*time.Millisecond)):
 	case <-ctx.Done():
 	}
 }

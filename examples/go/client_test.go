@@ -30,7 +30,7 @@ func newFixture(t *testing.T, bucket string) fixture {
 	if node == "" {
 		t.Fatal("TEST_NODE is not set: run ./scripts/test.sh go")
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	t.Cleanup(cancel)
 	key := fmt.Sprint(t.Name(), "/../?", time.Now().UnixNano())
 	return fixture{t, ctx, &Client{Nodes: []string{node}}, bucket, key}
@@ -153,7 +153,7 @@ func TestAConflictAfterALostResponseStartsANewAttemptOnlyInAnExactBucket(t *test
 		}))
 		defer node.Close()
 		client := &Client{Nodes: []string{node.URL}}
-		if err := client.Update(context.Background(), "b", "k", tally); !errors.Is(err, want) {
+		if err := client.Update(t.Context(), "b", "k", tally); !errors.Is(err, want) {
 			t.Errorf("exact is %t: got %v, want %v", exact, err, want)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"sort"
+	"slices"
 	"strings"
 	"time"
 )
@@ -31,21 +31,16 @@ func main() {
 // invite adds a name to a list. Names are never removed, so the union of siblings is a correct merge.
 func invite(ctx context.Context, client *Client, list, name string) (guests []string, err error) {
 	err = client.Update(ctx, "guests", list, func(siblings [][]byte) ([]byte, error) {
-		union := map[string]bool{name: true}
+		guests = []string{name}
 		for _, sibling := range siblings {
 			var names []string
 			if err := json.Unmarshal(sibling, &names); err != nil {
 				return nil, fmt.Errorf("parsing the list %q: %w", list, err)
 			}
-			for _, guest := range names {
-				union[guest] = true
-			}
+			guests = append(guests, names...)
 		}
-		guests = nil
-		for guest := range union {
-			guests = append(guests, guest)
-		}
-		sort.Strings(guests)
+		slices.Sort(guests)
+		guests = slices.Compact(guests)
 		return json.Marshal(guests)
 	})
 	return guests, err
