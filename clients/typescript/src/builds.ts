@@ -64,7 +64,7 @@ export async function untilBuilt<T, V>(
   const { transport } = scope;
   // The change is settled, even if the response to an earlier try was lost.
   task.isInDoubt = false;
-  for (let current = first; ; ) {
+  for (let current = first; ;) {
     const failed = indexInState(patch, current, "failed");
     if (failed !== undefined) throw await failure(scope, failed, task);
     const building = indexInState(patch, current, "building");

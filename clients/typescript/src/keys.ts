@@ -80,7 +80,7 @@ function isSimple(key: Key): key is string {
 
 function toText(bytes: Uint8Array): string {
   let text = "";
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const length = characterLength(bytes[at] ?? 0);
     const character = decode(bytes.subarray(at, at + length));
     text += character ?? String.fromCharCode(0xdc00 + (bytes[at] ?? 0));

@@ -7,7 +7,6 @@ import { Client, InvalidValue } from "starling-client";
 import { type Received, type ScriptedAnswer, Servers } from "./support/servers.js";
 
 const DISPATCHER = Symbol.for("undici.globalDispatcher.1");
-const skip = !("getBuiltinModule" in process);
 const patient = { timeout: "2m", log: {} } as const;
 
 interface Scene {
@@ -42,15 +41,14 @@ const packedAs = (coding: string, body: Buffer) => () => ({
   headers: { "content-encoding": coding, etag: '"1"' },
 });
 
-test("calls reuse their connections, and open at most 32", { skip }, () =>
+test("calls reuse their connections, and open at most 32", () =>
   serving(one, async ({ db, servers, requests }) => {
     for (let call = 0; call < 10; call += 1) await db.json("b").get("a");
     assert.equal(servers.mostOpen, 1);
     await Promise.all(Array.from({ length: 300 }, () => db.json("b").get("a")));
     assert.equal(servers.mostOpen, 32);
     assert.ok(!requests.some(usedFetch));
-  }),
-);
+  }));
 
 test("a replaced fetch or dispatcher gets the requests", (context) =>
   serving(one, async ({ db, url, requests }) => {
@@ -99,14 +97,13 @@ for (const [coding, body] of [
     }));
 }
 
-test("a damaged value is invalid, and no failure of its node", { skip }, () =>
+test("a damaged value is invalid, and no failure of its node", () =>
   serving(packedAs("gzip", TEA), async ({ db, url, requests }) => {
     for (const client of [db, new Client(url, { ...patient, fetch: (...all) => fetch(...all) })]) {
       await assert.rejects(client.text("b").get("a"), InvalidValue);
     }
     assert.equal(requests.length, 2);
-  }),
-);
+  }));
 
 test("an update does not store bytes that may still be compressed", () =>
   serving(packedAs("lz4", TEA), async ({ db, requests }) => {

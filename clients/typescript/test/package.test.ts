@@ -77,7 +77,7 @@ test("the package at the root of the repository is this one", async () => {
   for (const field of ["name", "version", "license", "type", "sideEffects", "engines"]) {
     assert.deepEqual(atRoot[field], own[field], field);
   }
-  for (const field of ["exports", "types", "typesVersions"]) {
+  for (const field of ["exports", "types"]) {
     const moved = JSON.stringify(own[field]).replaceAll("./dist", `./${IN_REPOSITORY}/dist`);
     assert.deepEqual(atRoot[field], JSON.parse(moved), field);
   }

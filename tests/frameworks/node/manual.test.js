@@ -71,9 +71,9 @@ test("Jest runs the client and the stores in a CommonJS project, without configu
   await run("../node_modules/.bin/jest", [], { cwd: "commonjs" });
 });
 
-test("TypeScript 5 finds the types with the module commonjs", async () => {
+test("TypeScript finds the types with the module commonjs", async () => {
   const lines = ["", "/keyv", "/express-session"].map((path) => `export * from "starling${path}";`);
   await writeFile("example.ts", lines.join("\n"));
-  const options = "--noEmit --strict --skipLibCheck --module commonjs --target es2022";
-  await run("node", ["node_modules/typescript5/bin/tsc", ...options.split(" "), "example.ts"]);
+  const options = "--noEmit --strict --skipLibCheck --module commonjs";
+  await run("node", ["node_modules/typescript/bin/tsc", ...options.split(" "), "example.ts"]);
 });

@@ -71,7 +71,7 @@ export function readJson(text: string): unknown {
 
 function checkNumbers(text: string): void {
   const numbers = /-?\d[\d.eE+-]*/y;
-  for (let at = 0; at < text.length; ) {
+  for (let at = 0; at < text.length;) {
     if (text.charAt(at) === '"') {
       at = endOfString(text, at);
       continue;

@@ -9,7 +9,7 @@ import { run } from "./cluster.js";
 /** The folder of the package. */
 export const PACKAGE = fileURLToPath(new URL("../../", import.meta.url));
 export const COMPILER = join(PACKAGE, "node_modules", ".bin", "tsc");
-const STRICT = ["--strict", "--target", "es2022", "--module", "nodenext", "--lib", "es2022,dom"];
+const STRICT = ["--strict", "--target", "es2026", "--module", "nodenext", "--lib", "es2026,dom"];
 
 export class Project {
   private constructor(readonly folder: string) {}
