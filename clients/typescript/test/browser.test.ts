@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Fetch, Locks, World } from "../dist/world.js";
-import { Clock, clientIn } from "./support/clock.js";
+import { Clock, clientIn } from "./support/clock.ts";
 
 const NODE = "http://localhost:7070";
 const MOST = 6;
@@ -32,8 +32,11 @@ class Browser {
   readonly locks = new SharedLocks();
   private busy = 0;
   private readonly waiting = new Set<() => void>();
+  private readonly clock: Clock;
 
-  constructor(private readonly clock: Clock) {}
+  constructor(clock: Clock) {
+    this.clock = clock;
+  }
 
   /** The world of a page. Not all pages have locks. */
   world(locks?: Locks): World {

@@ -15,9 +15,8 @@ import {
   StarlingError,
 } from "starling-client";
 import type { Fetch, FetchInit } from "../dist/world.js";
-import { collect } from "./support/behaviours.js";
-import { Clock, clientIn, MARK } from "./support/clock.js";
-import { type Received, type Script, type ScriptedAnswer, Servers } from "./support/servers.js";
+import { Clock, clientIn, MARK } from "./support/clock.ts";
+import { type Received, type Script, type ScriptedAnswer, Servers } from "./support/servers.ts";
 
 interface Scene {
   readonly client: Client;
@@ -399,7 +398,7 @@ test("unknown and invalid arguments are rejected", async () => {
       () => numbers.put("a", 1, { replaces: 1 } as never),
       () => numbers.get("a", { timeout: 5 } as never),
       () => numbers.getMany("abc"),
-      () => collect(numbers.list("", { limit: 5 } as never)),
+      () => Array.fromAsync(numbers.list("", { limit: 5 } as never)),
       () => numbers.put("a", Number.NaN),
     ];
     for (const call of refused) await assert.rejects(async () => call(), TypeError, String(call));
@@ -487,7 +486,7 @@ test("a list goes on behind keys that can't be read", async () => {
     { key: "c", etag: 'W/"e3"', value: btoa("3") },
   ];
   const run = async ({ client }: Scene) => {
-    const [a, b, c] = await collect(client.json<number>("numbers").list());
+    const [a, b, c] = await Array.fromAsync(client.json<number>("numbers").list());
     assert.deepEqual(a?.siblings, [1, 2]);
     assert.throws(() => a?.value, Siblings);
     assert.throws(

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { brotliCompressSync, deflateRawSync, deflateSync, gzipSync } from "node:zlib";
 import { Client, InvalidValue } from "starling-client";
-import { type Received, type ScriptedAnswer, Servers } from "./support/servers.js";
+import { type Received, type ScriptedAnswer, Servers } from "./support/servers.ts";
 
 const DISPATCHER = Symbol.for("undici.globalDispatcher.1");
 const patient = { timeout: "2m", log: {} } as const;

@@ -5,8 +5,8 @@ import { cp, mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises"
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { run } from "./support/cluster.js";
-import { COMPILER, PACKAGE, Project, pack, read } from "./support/project.js";
+import { run } from "./support/cluster.ts";
+import { COMPILER, PACKAGE, Project, pack, read } from "./support/project.ts";
 
 const ROOT = join(PACKAGE, "..", "..");
 const IN_REPOSITORY = "clients/typescript";

@@ -9,9 +9,9 @@ import {
   open,
   optionsOf,
   Play,
-} from "./support/behaviours.js";
-import { Clock, clientIn } from "./support/clock.js";
-import { type Received, type ScriptedAnswer, Servers } from "./support/servers.js";
+} from "./support/behaviours.ts";
+import { Clock, clientIn } from "./support/clock.ts";
+import { type Received, type ScriptedAnswer, Servers } from "./support/servers.ts";
 
 /** Compares requests with those that are expected, in their order. */
 class Script {

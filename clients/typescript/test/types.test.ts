@@ -1,7 +1,7 @@
 // Small programs of users pass the compiler, or are refused where they are wrong.
 
 import { after, before, test } from "node:test";
-import { PACKAGE, Project } from "./support/project.js";
+import { PACKAGE, Project } from "./support/project.ts";
 
 const TODOS = `
 import { Client, type Draft, type Entry } from "starling";

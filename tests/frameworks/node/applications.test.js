@@ -11,7 +11,7 @@ import fastify from "fastify";
 import Keyv from "keyv";
 import { SessionStore } from "starling/express-session";
 import { KeyvStore } from "starling/keyv";
-import { browser, call, collect, DAY_MS, db, unique, without } from "./support.js";
+import { browser, call, DAY_MS, db, unique, without } from "./support.js";
 
 const FRAMEWORKS = {
   async Express(options, handle) {
@@ -66,7 +66,7 @@ for (const framework of Object.keys(FRAMEWORKS)) {
     test(`${framework}: a late write that wins by lww does not undo ${logout}`, async (t) => {
       const { login, raw } = await start(t, framework);
       const visit = await login("ada");
-      const [{ key, value }] = await collect(raw.list("live/"));
+      const [{ key, value }] = await Array.fromAsync(raw.list("live/"));
       await visit.copy()(`/${logout}`);
       await raw.put(key, value);
       assert.equal(await visit("/me"), "nobody");

@@ -7,7 +7,7 @@ import Keyv5 from "keyv";
 import Keyv4 from "keyv4";
 import Keyv6 from "keyv6";
 import { KeyvStore } from "starling/keyv";
-import { client, collect, DAY_MS, db, interrupted, lose, unique } from "./support.js";
+import { client, DAY_MS, db, interrupted, lose, unique } from "./support.js";
 
 for (const [version, Keyv] of [
   [5, Keyv5],
@@ -52,7 +52,7 @@ for (const [version, Keyv] of [
       for (const [at, keyv] of all.entries()) await keyv.set("b:c", at);
       for (const [at, keyv] of all.entries()) {
         assert.deepEqual(
-          (await collect(keyv.iterator())).map(([, value]) => value),
+          (await Array.fromAsync(keyv.iterator())).map(([, value]) => value),
           [at],
         );
         await keyv.clear();
@@ -68,7 +68,7 @@ test("any text is a key, and the iterator returns it unchanged", async () => {
   const items = new Map(keys.map((key, at) => [key, String(at)]));
   for (const [key, value] of items) await store.set(key, value);
   assert.deepEqual(await store.getMany(keys), [...items.values()]);
-  assert.deepEqual(new Map(await collect(store.iterator())), items);
+  assert.deepEqual(new Map(await Array.fromAsync(store.iterator())), items);
   assert.equal(await store.deleteMany(keys), true);
 });
 

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { test } from "node:test";
-import { browser, collect, db, NODES, REPOSITORY, run, unique } from "./support.js";
+import { browser, db, NODES, REPOSITORY, run, unique } from "./support.js";
 
 process.env.SESSION_SECRET = unique();
 const page = await readFile(`${REPOSITORY}/docs/express.md`, "utf8");
@@ -25,7 +25,7 @@ for (const [name, text] of Object.entries(SERVERS)) {
     const visit = browser(server);
     const first = await visit("/");
     assert.equal(await visit("/"), first);
-    const stored = await collect(db.json("express-sessions").list("live/"));
+    const stored = await Array.fromAsync(db.json("express-sessions").list("live/"));
     assert.ok(stored.some(({ value }) => value.since === JSON.parse(first).since));
   });
 }

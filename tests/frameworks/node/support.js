@@ -59,12 +59,6 @@ export function lose() {
   throw new Error("the connection was reset");
 }
 
-export async function collect(iterable) {
-  const all = [];
-  for await (const one of iterable) all.push(one);
-  return all;
-}
-
 /** Returns a function that requests a path, and keeps the cookie as a browser does. */
 export function browser(server, cookie = "") {
   const visit = async (path) => {

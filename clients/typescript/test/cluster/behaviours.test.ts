@@ -3,8 +3,8 @@
 import { after, before, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { Client } from "starling-client";
-import { type Behaviour, behavioursIn, open, optionsOf, Play } from "../support/behaviours.js";
-import { Cluster } from "../support/cluster.js";
+import { type Behaviour, behavioursIn, open, optionsOf, Play } from "../support/behaviours.ts";
+import { Cluster } from "../support/cluster.ts";
 
 // The machine may be busy.
 const TIMEOUT = "20s";

@@ -4,8 +4,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { Client, InvalidValue } from "starling-client";
 import { z } from "zod";
-import { collect } from "../support/behaviours.js";
-import { Cluster } from "../support/cluster.js";
+import { Cluster } from "../support/cluster.ts";
 
 const HOOKS = { decode: z.coerce.date().parse, encode: (day: Date) => day.toISOString() };
 const [EARLY, LATE] = [new Date(1_000), new Date(2_000)];
@@ -32,7 +31,7 @@ test("hooks apply to defaults, updates, batches, lists and changes", async () =>
     if (changed.size === 3) break;
   }
   const many = await days.getMany(["a", "b", "c"]);
-  for (const entries of [batch, many, await collect(days.list()), [...changed.values()]]) {
+  for (const entries of [batch, many, await Array.fromAsync(days.list()), [...changed.values()]]) {
     assert.deepEqual(
       entries.map(({ value }) => value),
       [LATE, LATE, LATE],
@@ -67,9 +66,10 @@ test("edits skip the hooks, and undefined is no bound", async () => {
   await stock.configure({ documents: true });
   const edit = { increment: { "/n": -1 }, at_least: { "/n": undefined }, at_most: undefined };
   assert.deepEqual(await stock.edit("a", edit), { "/n": -1 });
-  assert.deepEqual(await collect(stock.keys(undefined, { start: undefined, end: undefined })), [
-    "a",
-  ]);
+  assert.deepEqual(
+    await Array.fromAsync(stock.keys(undefined, { start: undefined, end: undefined })),
+    ["a"],
+  );
 });
 
 test("a conflict tells a missing value from a failed bound", async () => {

@@ -2,8 +2,8 @@
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { Cluster } from "../support/cluster.js";
-import { PACKAGE, Project, read } from "../support/project.js";
+import { Cluster } from "../support/cluster.ts";
+import { PACKAGE, Project, read } from "../support/project.ts";
 
 /** The browser globals that Node.js lacks. */
 const PAGE = (url: string) => `

@@ -8,8 +8,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { TestNode } from "starling-client/testing";
-import { collect } from "../support/behaviours.js";
-import { PACKAGE, Project, read } from "../support/project.js";
+import { PACKAGE, Project, read } from "../support/project.ts";
 
 const { CLUSTER_BINARY = "" } = process.env;
 const KINDS = { plain: {}, documents: { documents: true }, exact: { exact: true } };
@@ -21,7 +20,7 @@ test("clear empties all kinds of buckets, and keeps their properties", async () 
       for (const [name, properties] of Object.entries(KINDS)) {
         const bucket = node.db.json(name, { timeout: "1m" });
         if (isFirst && name !== "plain") await bucket.configure(properties);
-        assert.deepEqual(await collect(bucket.keys()), []);
+        assert.deepEqual(await Array.fromAsync(bucket.keys()), []);
         await bucket.create("a", { n: 1 });
       }
       assert.equal(await node.db.json("exact").increment("a", "/n"), 2);

@@ -12,9 +12,9 @@ import {
   StarlingError,
 } from "starling-client";
 import { keyBytes } from "../../dist/keys.js";
-import { type Change, change, greatest } from "./functions.js";
-import { difference, type Names } from "./matching.js";
-import type { ScriptedAnswer } from "./servers.js";
+import { type Change, change, greatest } from "./functions.ts";
+import { difference, type Names } from "./matching.ts";
+import type { ScriptedAnswer } from "./servers.ts";
 
 /** An expected request, and its scripted response. */
 export interface Exchange {
@@ -148,12 +148,14 @@ export class Play {
   private readonly entries = new Map<string, Entry<unknown>>();
   private readonly names: Names = new Map();
   private position: string | undefined;
+  private readonly stage: Stage;
+  /** Called before each step with the requests that are expected, and after it with none. */
+  private readonly expect: (exchanges: readonly Exchange[], inOrder: boolean) => void;
 
-  constructor(
-    private readonly stage: Stage,
-    /** Called before each step with the requests that are expected, and after it with none. */
-    private readonly expect: (exchanges: readonly Exchange[], inOrder: boolean) => void = () => {},
-  ) {}
+  constructor(stage: Stage, expect: Play["expect"] = () => {}) {
+    this.stage = stage;
+    this.expect = expect;
+  }
 
   async steps(steps: readonly Step[], isWithin = false): Promise<void> {
     for (const step of steps) {
@@ -269,12 +271,12 @@ export class Play {
       delete_many: () => bucket.deleteMany(step.keys ?? [], options),
       clear: () => bucket.clear(options),
       drop: () => bucket.drop(options),
-      list: () => collect(bucket.list(step.prefix, options)),
-      keys: () => collect(bucket.keys(step.prefix, options)),
+      list: () => Array.fromAsync(bucket.list(step.prefix, options)),
+      keys: () => Array.fromAsync(bucket.keys(step.prefix, options)),
       page: () => bucket.page(step.prefix, { ...options, limit: step.limit, cursor: step.cursor }),
       count: () => bucket.count(step.prefix, options),
-      find: () => collect(bucket.find(...queryOf(step))),
-      find_keys: () => collect(bucket.findKeys(...queryOf(step))),
+      find: () => Array.fromAsync(bucket.find(...queryOf(step))),
+      find_keys: () => Array.fromAsync(bucket.findKeys(...queryOf(step))),
       find_page: () => bucket.findPage(...queryOf(step)),
       find_one: () => bucket.findOne(...queryOf(step)),
       find_count: () => bucket.findCount(...queryOf(step)),
@@ -318,13 +320,6 @@ function fill<T>(part: T, values: Record<string, string>): T {
     (_, name: string) => values[name] ?? "",
   );
   return JSON.parse(text) as T;
-}
-
-/** Collects an async iterable into an array. */
-export async function collect<T>(from: AsyncIterable<T>): Promise<T[]> {
-  const all: T[] = [];
-  for await (const one of from) all.push(one);
-  return all;
 }
 
 /** Results as behaviours show them. */

@@ -6,10 +6,9 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
-const SCRIPT = fileURLToPath(new URL("../../../../scripts/cluster.sh", import.meta.url));
+const SCRIPT = join(import.meta.dirname, "../../../../scripts/cluster.sh");
 const NODES = 3;
 
 /** Runs a program to its end. Throws what it says if it fails. */
@@ -17,11 +16,12 @@ export const run = promisify(execFile);
 
 export class Cluster {
   readonly urls: readonly string[];
+  private readonly folder: string;
+  private readonly basePort: number;
 
-  private constructor(
-    private readonly folder: string,
-    private readonly basePort: number,
-  ) {
+  private constructor(folder: string, basePort: number) {
+    this.folder = folder;
+    this.basePort = basePort;
     this.urls = Array.from(
       { length: NODES },
       (_, node) => `http://127.0.0.1:${basePort + 10 * node}`,

@@ -3,16 +3,19 @@
 import { mkdtemp, readFile, rm, symlink, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { fileURLToPath } from "node:url";
-import { run } from "./cluster.js";
+import { run } from "./cluster.ts";
 
 /** The folder of the package. */
-export const PACKAGE = fileURLToPath(new URL("../../", import.meta.url));
+export const PACKAGE = join(import.meta.dirname, "../..");
 export const COMPILER = join(PACKAGE, "node_modules", ".bin", "tsc");
 const STRICT = ["--strict", "--target", "es2026", "--module", "nodenext", "--lib", "es2026,dom"];
 
 export class Project {
-  private constructor(readonly folder: string) {}
+  readonly folder: string;
+
+  private constructor(folder: string) {
+    this.folder = folder;
+  }
 
   /** Makes a project that has installed the package from a folder, an archive or a git address. */
   static async with(source: string): Promise<Project> {

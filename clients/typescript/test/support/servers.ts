@@ -2,7 +2,7 @@
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import { type AddressInfo, connect, type Socket } from "node:net";
-import { type Clock, MARK } from "./clock.js";
+import { type Clock, MARK } from "./clock.ts";
 
 /** A scripted response. */
 export interface ScriptedAnswer {
@@ -42,11 +42,13 @@ export class Servers {
   mostOpen = 0;
   private readonly servers: Server[] = [];
   private readonly holders: Socket[] = [];
+  private readonly clock: Clock | undefined;
+  private readonly script: Script;
 
-  constructor(
-    private readonly clock: Clock | undefined,
-    private readonly script: Script,
-  ) {}
+  constructor(clock: Clock | undefined, script: Script) {
+    this.clock = clock;
+    this.script = script;
+  }
 
   async start(nodes: readonly string[]): Promise<void> {
     for (const [index, state] of nodes.entries()) {
