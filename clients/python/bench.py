@@ -6,15 +6,13 @@ Both keep their connection, and send the same requests to the same node. They al
 the machine affects both equally. Needs a running node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import statistics
 import sys
 import time
-from collections.abc import Awaitable
-from typing import Any, Callable
+from collections.abc import Awaitable, Callable
+from typing import Any
 
 import httpx
 
@@ -27,7 +25,7 @@ CART = {"tea": 2, "milk": 1, "note": "leave it at the door"}
 
 def report(name: str, ours: list[float], bare: list[float]) -> None:
     """Prints the medians, in microseconds a call, and the ratio of each pair of rounds."""
-    ratio = statistics.median(one / other for one, other in zip(ours, bare))
+    ratio = statistics.median(one / other for one, other in zip(ours, bare, strict=True))
     client, httpx_alone = (statistics.median(times) / CALLS_A_ROUND * 1e6 for times in (ours, bare))
     print(f"{name:<10} client {client:6.0f} µs   httpx {httpx_alone:6.0f} µs   {ratio:.2f} times")
 

@@ -1,7 +1,5 @@
 """A real cluster of three nodes, for the tests that need one."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import socket

@@ -1,7 +1,5 @@
 """A server that answers all requests alike, and counts its connections."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

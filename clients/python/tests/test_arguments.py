@@ -1,14 +1,11 @@
 """An unknown argument is rejected with a message that lists the valid ones."""
 
-from __future__ import annotations
-
 import inspect
 import re
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any, get_args
 
 import pytest
-
-from starling import options, raw
 
 from .plain_server import serve
 from .play.clients import KINDS, connect
@@ -34,8 +31,7 @@ CALLS = [
 def names_of(call: Callable[..., Any]) -> set[str]:
     """All arguments of a call, as its signature has them."""
     *named, others = inspect.signature(call).parameters.values()
-    kind = others.annotation.partition("[")[2].rstrip("]")
-    taken = getattr(options, kind, None) or getattr(raw, kind)
+    (taken,) = get_args(others.annotation)
     return {parameter.name for parameter in named} | set(taken.__annotations__)
 
 

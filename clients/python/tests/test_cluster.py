@@ -1,7 +1,5 @@
 """The behaviours of all clients, against a real cluster whose nodes are killed in between."""
 
-from __future__ import annotations
-
 import secrets
 import time
 

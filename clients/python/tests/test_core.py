@@ -1,10 +1,10 @@
 """The core alone, in a world whose time stands still unless a test lets it pass."""
 
-from __future__ import annotations
-
 import json
+from collections.abc import Callable
 from datetime import timedelta
-from typing import Any, Callable, TypeVar
+from itertools import pairwise
+from typing import Any
 
 import pytest
 
@@ -16,8 +16,6 @@ from starling.options import Options
 from starling.sending import Sender
 from starling.steps import Ask, Outgoing, Steps, Try, Wait
 from starling.values import Json, Values
-
-T = TypeVar("T")
 
 
 class World:
@@ -37,7 +35,7 @@ class World:
     def now(self) -> float:
         return self.seconds
 
-    def run(self, steps: Steps[T]) -> T:
+    def run[T](self, steps: Steps[T]) -> T:
         came: Any = None
         while True:
             try:
@@ -88,9 +86,9 @@ def test_waits_double_from_50_ms_to_a_second_until_the_deadline() -> None:
         world.run(world.calls.put("k", 1, {"timeout": 10}))
     times = [at for at, _ in world.sent]
     assert times[0::2] == times[1::2], "both nodes are asked at once"
-    waits = [later - earlier for earlier, later in zip(times[0::2], times[2::2])]
+    waits = [later - earlier for earlier, later in pairwise(times[0::2])]
     expected = [0.05, 0.1, 0.2, 0.4, 0.8, *[1] * (len(waits) - 5)]
-    assert all(0.7 * about <= wait <= 1.3 * about for wait, about in zip(waits, expected)), waits
+    assert all(0.7 * about <= wait <= 1.3 * about for wait, about in zip(waits, expected, strict=True)), waits
     assert 8.5 < times[-1] < 10
 
 

@@ -1,7 +1,5 @@
 """Tests that need real connections: threads, forks, event loops, waiting for a connection."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

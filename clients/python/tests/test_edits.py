@@ -1,7 +1,5 @@
 """Edits, beyond the behaviours that all clients share."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """An entry is true if its key holds a value, whatever the value is."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

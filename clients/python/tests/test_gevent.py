@@ -1,7 +1,5 @@
 """The blocking client under gevent. `gunicorn --preload` creates it before gevent's patches."""
 
-from __future__ import annotations
-
 import ssl
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Hints in the responses to queries, counts, edits and `configure`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

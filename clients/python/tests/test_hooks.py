@@ -1,8 +1,6 @@
 """Models, dates and open bounds, against real nodes."""
 
-from __future__ import annotations
-
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 
 import pytest
 
@@ -28,10 +26,10 @@ def test_hooks_convert_the_values_of_all_calls(cluster: Cluster) -> None:
 
 def test_modified_is_the_time_of_the_write(cluster: Cluster) -> None:
     notes, second = starling.Client(cluster.urls, timeout=60).text("dated"), timedelta(seconds=1)
-    before = datetime.now(timezone.utc)
+    before = datetime.now(UTC)
     notes.put("a", "")
     for entry in [notes.get("a"), *notes.list()]:
-        assert entry.modified and before - second <= entry.modified <= datetime.now(timezone.utc)
+        assert entry.modified and before - second <= entry.modified <= datetime.now(UTC)
 
 
 def test_none_is_no_bound(cluster: Cluster) -> None:

@@ -1,7 +1,5 @@
 """Requests and responses as bytes, in the forms that nodes and proxies use."""
 
-from __future__ import annotations
-
 import httpcore
 import pytest
 

@@ -1,7 +1,5 @@
 """TLS and proxies."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from contextlib import ExitStack

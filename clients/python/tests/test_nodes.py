@@ -1,7 +1,5 @@
 """The order of the nodes, and their pauses."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

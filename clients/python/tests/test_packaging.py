@@ -1,11 +1,8 @@
-"""The package's dependencies, and its installation outside the checkout."""
-
-from __future__ import annotations
+"""The package's installation outside the checkout."""
 
 import shutil
 import subprocess
 import sys
-from importlib.metadata import requires
 from pathlib import Path
 
 PACKAGE = Path(__file__).parents[1]
@@ -27,14 +24,6 @@ def assert_installs(source: str | Path, folder: Path) -> None:
     assert list(target.glob("starling_client-*.dist-info"))
     found = run(sys.executable, "-c", "import starling; print(starling.__file__)", cwd=target)
     assert Path(found.strip()).parent.samefile(target / "starling")
-
-
-def test_the_oldest_versions_are_those_that_are_allowed() -> None:
-    lines = Path(__file__).with_name("oldest.txt").read_text(encoding="utf-8").splitlines()
-    needed = [each for each in requires("starling-client") or [] if "extra ==" not in each]
-    assert sorted(line for line in lines if not line.startswith("#")) == sorted(
-        each.replace(">=", "==") for each in needed
-    )
 
 
 def test_it_installs_from_a_wheel(tmp_path: Path) -> None:

@@ -1,7 +1,5 @@
 """Values that are stored with a `Content-Encoding`."""
 
-from __future__ import annotations
-
 import gzip
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which connections are kept."""
 
-from __future__ import annotations
-
 from starling.nodes import Address
 from starling.pool import MOST_CONNECTIONS, Pool
 

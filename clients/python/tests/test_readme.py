@@ -1,7 +1,5 @@
 """Runs the code blocks of the README and of the guide in order."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import re
@@ -13,8 +11,8 @@ from .cluster import Cluster
 from .test_packaging import PACKAGE, assert_installs, pip
 
 ROOT = Path(__file__).parents[3]
-README = (ROOT / "clients" / "python" / "README.md").read_text(encoding="utf-8")
-GUIDE = (ROOT / "docs" / "guide.md").read_text(encoding="utf-8")
+README = (ROOT / "clients" / "python" / "README.md").read_text()
+GUIDE = (ROOT / "docs" / "guide.md").read_text()
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 BLOCKS = BLOCK.findall(README)
 
@@ -38,7 +36,7 @@ def test_python_blocks_print_what_follows_them(cluster: Cluster, page: str) -> N
         code = re.sub(r'(Client\("[^"]*")', r"\1, timeout=60", code)
         printed = io.StringIO()
         with contextlib.redirect_stdout(printed):
-            exec(compile(code, f"block {index}", "exec", dont_inherit=True), names)
+            exec(compile(code, f"block {index}", "exec"), names)
         following = blocks[index + 1] if index + 1 < len(blocks) else ("", "")
         assert printed.getvalue() == (following[1] if following[0] == "text" else ""), code
 

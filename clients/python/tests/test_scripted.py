@@ -1,7 +1,5 @@
 """The behaviours of all clients, against scripted servers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Sessions, beyond the behaviours that all clients share. The tests take each step of a call themselves."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The fixtures for the tests of an application."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Updates of one key go one after another."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from starling.answers import Outcome

@@ -1,7 +1,5 @@
 """Values come back exactly, or are refused."""
 
-from __future__ import annotations
-
 import enum
 import math
 from datetime import date
@@ -66,7 +64,7 @@ def test_json_refuses_to_read_what_is_none(data: bytes) -> None:
 
 
 def test_json_inherits_the_values_of_enums_that_are_text() -> None:
-    class Colour(str, enum.Enum):
+    class Colour(enum.StrEnum):
         RED = "red"
 
     assert Json().decode(Json().encode([Colour.RED])) == [Colour.RED]

@@ -1,10 +1,8 @@
 """The outcome of one attempt, and its meaning for the request."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
-from typing import Any, NamedTuple, Union
+from typing import Any, NamedTuple
 
 from .errors import Refused
 
@@ -132,7 +130,7 @@ class Answer:
         return f"{self.status}, {said}"
 
 
-Outcome = Union[Answer, Lost, NoConnection]
+type Outcome = Answer | Lost | NoConnection
 
 
 def _parse_problem(body: bytes) -> dict[str, Any]:

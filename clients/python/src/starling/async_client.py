@@ -1,13 +1,10 @@
 """The asynchronous client: the calls of `client`, to be awaited."""
 
-from __future__ import annotations
-
 import builtins
-from collections.abc import AsyncIterator, Iterable
-from typing import TYPE_CHECKING, Any, Callable, Generic
+from collections.abc import AsyncIterator, Callable, Iterable
+from typing import Any, Unpack
 
 import httpx
-from typing_extensions import TypeVar
 
 from .asynchronous import AsyncDriver
 from .atomic import AsyncAtomic
@@ -32,14 +29,8 @@ from .properties import configure
 from .queries import Query
 from .raw import Parts, send_raw
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
-T = TypeVar("T")
-D = TypeVar("D", default=T)
-
-
-class AsyncBucket(Generic[T, D]):
+class AsyncBucket[T, D = T]:
     """A bucket whose values are of one kind. `AsyncClient.json`, `text` and `bytes` open it.
 
     Its type is `AsyncBucket[Job]` with a `default`, and `AsyncBucket[Job, None]` without one.
@@ -296,7 +287,7 @@ class AsyncClient(
     def _make_driver(self, settings: dict[str, Any]) -> AsyncDriver:
         return AsyncDriver(settings)
 
-    def _bucket(self, calls: BucketCalls[T]) -> AsyncBucket[T, Any]:
+    def _bucket[T](self, calls: BucketCalls[T]) -> AsyncBucket[T, Any]:
         return AsyncBucket(self._driver, calls)
 
     async def request(self, method: str, path: str, **parts: Unpack[Parts]) -> httpx.Response:

@@ -1,13 +1,11 @@
 """Drives the core in an event loop."""
 
-from __future__ import annotations
-
 import inspect
 import math
 from asyncio import AbstractEventLoop, get_running_loop, wait, wrap_future
 from contextlib import closing
 from time import monotonic
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from anyio import CancelScope, Semaphore, WouldBlock, move_on_after, sleep
 
@@ -17,8 +15,6 @@ from .forks import renew_after_fork
 from .pool import MOST_CONNECTIONS, Pool
 from .steps import Ask, Outgoing, Step, Steps, Try, Until
 from .wire import FAILURES, to_lost
-
-T = TypeVar("T")
 
 
 class _Connections(NamedTuple):
@@ -59,7 +55,7 @@ class AsyncDriver:
         for connection in pool.empty() + waits.empty():
             await connection.close()
 
-    async def run(self, steps: Steps[T]) -> T:
+    async def run[T](self, steps: Steps[T]) -> T:
         """Goes through the steps of a call to its result."""
         came: Any = None
         # Always close the generator, so that its cleanup runs.

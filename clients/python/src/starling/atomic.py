@@ -1,10 +1,8 @@
 """Atomic batches: operations on keys of one exact bucket that all take effect, or none does."""
 
-from __future__ import annotations
-
 import json
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Callable, Generic, NamedTuple, TypeVar
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple, Self, Unpack
 
 from .answers import Answer
 from .attributes import Attributes, check_attributes
@@ -19,12 +17,6 @@ from .readings import listed_entry, seen_in_item
 from .requests import Headers, Request
 from .steps import Steps
 from .values import Body
-
-if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
-
-T = TypeVar("T")
-D = TypeVar("D")
 
 _BODY = b'{"atomic":true,"operations":[%b]}'
 
@@ -49,23 +41,27 @@ class _AtomicRequest(Request):
         self.planned = planned
 
     def set_tokens(self, tokens: Sequence[str]) -> None:
-        self.body = _BODY % b",".join(map(with_token, (one.json for one in self.planned), tokens))
+        operations = map(with_token, (one.json for one in self.planned), tokens, strict=True)
+        self.body = _BODY % b",".join(operations)
 
     def tokens_in(self, answer: Answer) -> list[str | None]:
         return [result.get("session") for result in self.results(answer)]
 
     def changed_keys(self, answer: Answer) -> list[str]:
+        # A proxy's 412 has no results.
         results = answer.problem.get("results", [])
-        return [one.key for one, result in zip(self.planned, results) if result["status"] == 412]
+        return [
+            one.key for one, result in zip(self.planned, results, strict=False) if result["status"] == 412
+        ]
 
     def results(self, answer: Answer) -> list[dict[str, Any]]:
         try:
             results: list[dict[str, Any]] = answer.json()["results"]
-        except (Refused, KeyError, TypeError):
+        except Refused, KeyError, TypeError:
             results = []
         if len(results) != len(self.planned):
             raise self._from_no_node(answer, f"{len(results)} results for {len(self.planned)} operations")
-        for one, result in zip(self.planned, results):
+        for one, result in zip(self.planned, results, strict=True):
             if one.edit is not None and one.edit.counters_in(result) is None:
                 raise self._from_no_node(answer, f"no counters for the edit of {one.key!r}")
         return results
@@ -79,7 +75,7 @@ class _AtomicRequest(Request):
         )
 
 
-class _Operations(Generic[T, D]):
+class _Operations[T, D]:
     """Collects the operations of an atomic batch. Nothing is sent before `commit`."""
 
     def __init__(self, run: Callable[[Steps[Any]], Any], calls: Calls[T]) -> None:
@@ -186,7 +182,7 @@ class _Operations(Generic[T, D]):
         results = request.results(answer)
         for result in results:
             self._calls.sender.hints.log_once(result)
-        return [self._entry(*done) for done in zip(request.planned, results)]
+        return [self._entry(*done) for done in zip(request.planned, results, strict=True)]
 
     def _entry(self, planned: _Planned, result: Mapping[str, Any]) -> Found[T, Any]:
         values = self._calls.values
@@ -202,7 +198,7 @@ class _Operations(Generic[T, D]):
         return Missing(planned.key, seen_in_item(result, 0), [], values)
 
 
-class Atomic(_Operations[T, D]):
+class Atomic[T, D](_Operations[T, D]):
     """An atomic batch. `Bucket.atomic` begins one."""
 
     def commit(self, **options: Unpack[ReadOptions]) -> list[Found[T, D]]:
@@ -213,7 +209,7 @@ class Atomic(_Operations[T, D]):
         return self._run(self._commit(options))  # type: ignore[no-any-return]
 
 
-class AsyncAtomic(_Operations[T, D]):
+class AsyncAtomic[T, D](_Operations[T, D]):
     """An atomic batch. `AsyncBucket.atomic` begins one."""
 
     async def commit(self, **options: Unpack[ReadOptions]) -> list[Found[T, D]]:

@@ -1,9 +1,7 @@
 """One attempt of a request: the choice of its node, and what its outcome says about that node."""
 
-from __future__ import annotations
-
 import math
-from typing import Callable
+from collections.abc import Callable
 
 from .answers import Answer, Lost, Outcome, refusal_of
 from .nodes import PROBE_SECONDS, Node, Nodes, Route, Standing

@@ -1,7 +1,5 @@
 """The content type and the metadata that are stored with a value."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple

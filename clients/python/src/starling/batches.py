@@ -1,7 +1,5 @@
 """Operations on many keys in one request, some of which may have to be repeated."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
@@ -100,7 +98,9 @@ class Batch(Request):
         if len(results) != len(self.open):
             return Refusal(f"{len(results)} results for {len(self.open)} operations", maybe_applied=True)
         still_open = [
-            operation for operation, result in zip(self.open, results) if not operation.take(result)
+            operation
+            for operation, result in zip(self.open, results, strict=True)
+            if not operation.take(result)
         ]
         if len(still_open) < len(self.open):
             self.open = still_open
@@ -115,7 +115,8 @@ class Batch(Request):
         )
 
     def set_tokens(self, tokens: Sequence[str]) -> None:
-        self.body = _HEAD + b",".join(map(with_token, (one.body for one in self._sent), tokens)) + _TAIL
+        bodies = map(with_token, (one.body for one in self._sent), tokens, strict=True)
+        self.body = _HEAD + b",".join(bodies) + _TAIL
 
     def tokens_in(self, answer: Answer) -> list[str | None]:
         return [operation.result.get("session") for operation in self._sent]

@@ -1,14 +1,12 @@
 """Drives the core with blocking calls."""
 
-from __future__ import annotations
-
 import math
 import threading
 import time
 import weakref
 from concurrent.futures import wait
 from time import monotonic
-from typing import Any, TypeVar
+from typing import Any
 
 from .answers import NoConnection, Outcome
 from .connections import Connection, opener
@@ -16,8 +14,6 @@ from .forks import renew_after_fork
 from .pool import MOST_CONNECTIONS, Pool
 from .steps import Ask, Outgoing, Steps, Try, Until, Wait
 from .wire import FAILURES, to_lost
-
-T = TypeVar("T")
 
 
 def _close(*pools: Pool[Connection]) -> None:
@@ -59,7 +55,7 @@ class Driver:
         """Closes all connections. The next call opens new ones."""
         _close(self._pool, self._waits)
 
-    def run(self, steps: Steps[T]) -> T:
+    def run[T](self, steps: Steps[T]) -> T:
         """Goes through the steps of a call to its result."""
         came: Any = None
         slots = self._slots

@@ -1,7 +1,5 @@
 """Lets `configure` wait for the indexes that it declares."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

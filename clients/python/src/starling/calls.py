@@ -1,11 +1,9 @@
 """The calls of a bucket that have one key each, as steps for a driver."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
-from collections.abc import Iterable, Mapping
-from typing import Any, Callable, Generic, TypeVar
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
 
 from .answers import HAS_SIBLINGS, Answer
 from .attributes import check_attributes
@@ -23,9 +21,7 @@ from .steps import Ask, Steps, Until
 from .turns import LONGEST_SECONDS, Turn
 from .values import Body, Values, is_in
 
-T = TypeVar("T")
-
-Condition = tuple[str, str]
+type Condition = tuple[str, str]
 IF_ABSENT: Condition = ("If-None-Match", "*")
 IF_EXISTS: Condition = ("If-Match", "*")
 
@@ -70,7 +66,7 @@ def _from_no_node(request: Request, answer: Answer) -> Refused:
     )
 
 
-class Calls(Generic[T]):
+class Calls[T]:
     """The calls of a bucket, for any driver."""
 
     def __init__(

@@ -1,11 +1,7 @@
 """Follows the changes of a bucket, and waits for the change of one key."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
-from typing import Any, Generic
-
-from typing_extensions import TypeVar
+from typing import Any
 
 from .answers import Answer
 from .calls import Calls
@@ -18,9 +14,6 @@ from .readings import entry_of, key_in, listed_entry, seen_in_item
 from .requests import Deadline, Request
 from .steps import Steps, Wait
 
-T = TypeVar("T")
-D = TypeVar("D", default=T)
-
 # How long one request waits. A node that hangs is noticed only after this time.
 _POLL_SECONDS = 15.0
 # Nodes count in milliseconds.
@@ -30,7 +23,7 @@ _PAUSE_SECONDS = 0.25
 _MAX_URL_POSITION_CHARS = 2000
 
 
-class ChangePage(Generic[T, D]):
+class ChangePage[T, D = T]:
     """Keys that have changed, each in its latest state."""
 
     def __init__(self, entries: list[Found[T, D]], following: str, *, reset: bool, caught_up: bool) -> None:
@@ -50,7 +43,7 @@ class ChangePage(Generic[T, D]):
         return f"<ChangePage of {len(self.entries)} entries>"
 
 
-class Follower(Generic[T]):
+class Follower[T]:
     """Reads one page of changes after the other, through any node."""
 
     def __init__(self, calls: Calls[T], prefix: Key, since: str | None, given: Mapping[str, Any]) -> None:
@@ -105,7 +98,7 @@ class Follower(Generic[T]):
         return listed_entry(change, None, self._calls.values)
 
 
-def wait_for_change(
+def wait_for_change[T](
     calls: Calls[T], entry: Found[T, Any], seconds: float, given: Mapping[str, Any]
 ) -> Steps[Found[T, Any]]:
     """Returns the key's new entry, or `entry` itself if the key has not changed in time."""

@@ -1,13 +1,10 @@
 """The blocking client."""
 
-from __future__ import annotations
-
 import builtins
-from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Callable, Generic
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Unpack
 
 import httpx
-from typing_extensions import TypeVar
 
 from .atomic import Atomic
 from .blocking import Driver
@@ -32,14 +29,8 @@ from .properties import configure
 from .queries import Query
 from .raw import Parts, send_raw
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
-T = TypeVar("T")
-D = TypeVar("D", default=T)
-
-
-class Bucket(Generic[T, D]):
+class Bucket[T, D = T]:
     """A bucket whose values are of one kind. `Client.json`, `text` and `bytes` open it.
 
     Its type is `Bucket[Job]` with a `default`, and `Bucket[Job, None]` without one.
@@ -286,7 +277,7 @@ class Client(
     def _make_driver(self, settings: dict[str, Any]) -> Driver:
         return Driver(settings)
 
-    def _bucket(self, calls: BucketCalls[T]) -> Bucket[T, Any]:
+    def _bucket[T](self, calls: BucketCalls[T]) -> Bucket[T, Any]:
         return Bucket(self._driver, calls)
 
     def request(self, method: str, path: str, **parts: Unpack[Parts]) -> httpx.Response:

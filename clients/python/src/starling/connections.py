@@ -1,10 +1,9 @@
 """Connections to nodes. A direct one takes a fraction of the processor time of the HTTP library's."""
 
-from __future__ import annotations
-
 import ssl
+from collections.abc import Callable
 from time import monotonic
-from typing import Any, Callable, Union
+from typing import Any
 
 import httpcore
 
@@ -141,8 +140,8 @@ class AsyncProxied:
             await response.aclose()
 
 
-Connection = Union[Direct, Proxied]
-AsyncConnection = Union[AsyncDirect, AsyncProxied]
+type Connection = Direct | Proxied
+type AsyncConnection = AsyncDirect | AsyncProxied
 
 
 def opener(settings: dict[str, Any], now: Clock) -> Callable[[Address], Connection]:

@@ -1,8 +1,6 @@
 """Adds up the pages of a count, as steps for a driver."""
 
-from __future__ import annotations
-
-from typing import Callable
+from collections.abc import Callable
 
 from .answers import Answer
 from .errors import Refused

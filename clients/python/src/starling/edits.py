@@ -1,7 +1,5 @@
 """Edits: their JSON, the counters in their responses, and the names of their senders."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping
 from typing import Any, NamedTuple
@@ -10,7 +8,7 @@ from .forks import renew_after_fork
 from .options import OF_EDITS
 from .values import Json
 
-Counters = dict[str, int]
+type Counters = dict[str, int]
 
 _CHANGES = ("increment", "add", "remove", "set", "delete")
 

@@ -1,7 +1,5 @@
 """`clear` and `drop`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,22 +1,17 @@
 """Entries: values with their version information."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from email.utils import parsedate_to_datetime
-from typing import Any, Generic, Literal, NamedTuple, Union
-
-from typing_extensions import TypeVar
+from typing import Any, Generic, Literal, NamedTuple, TypeVar
 
 from .attributes import Attributes
 from .errors import InvalidValue, Siblings
 from .values import Body, Values
 
-T = TypeVar("T")
+# Type parameters can't declare their variance. Checkers would infer an invariant entry and a covariant draft.
 T_co = TypeVar("T_co", covariant=True)
-D = TypeVar("D", default=T)
-"""The type of a bucket's default: `None` without one. `Bucket[Job]` has a default of its own kind."""
+Drafted = TypeVar("Drafted")
 
 
 class _Unread:
@@ -24,7 +19,7 @@ class _Unread:
 
 
 # The default of `replaces`. Not `None`, so that an unset variable can't make a write unconditional.
-WHATEVER: Any = type("whatever is there", (), {})
+WHATEVER: Any = sentinel("WHATEVER")
 
 
 class Seen(NamedTuple):
@@ -40,7 +35,7 @@ class Seen(NamedTuple):
     staleness: float | None = None
 
 
-class Entry(Generic[T_co]):
+class Entry(Generic[T_co]):  # noqa: UP046 - see `T_co`.
     """A key's value with its version, expiry and siblings. False if the key is missing.
 
     An entry is `Present` or `Missing`, so type checkers know what `value` is after `if entry:`.
@@ -159,7 +154,7 @@ class Entry(Generic[T_co]):
 def _parse_date(text: str | None) -> datetime | None:
     if text and text.endswith("GMT"):
         return parsedate_to_datetime(text)
-    return datetime.fromisoformat(text.replace("Z", "+00:00")) if text else None
+    return datetime.fromisoformat(text) if text else None
 
 
 def attributes_of(entry: Entry[Any]) -> Attributes:
@@ -215,16 +210,16 @@ class Missing(Entry[T_co]):
         return False
 
 
-Found = Union[Present[T], Missing[D]]
-"""The entry of a key that may be missing."""
+type Found[T, D = T] = Present[T] | Missing[D]
+"""The entry of a key that may be missing. `D` is the type of the bucket's default, or `None` without one."""
 
 
-class Draft(Entry[T]):
+class Draft(Entry[Drafted]):
     """An entry that a function changes for `update`."""
 
     __slots__ = ("is_deleted",)
 
-    def __init__(self, entry: Entry[T]) -> None:
+    def __init__(self, entry: Entry[Drafted]) -> None:
         super().__init__(entry.key, entry.seen, entry._bodies, entry._values)
         self.is_deleted = False
 
@@ -233,7 +228,7 @@ class Draft(Entry[T]):
         self.is_deleted = True
 
 
-class Page(Generic[T]):
+class Page[T]:
     """Some keys of a list."""
 
     def __init__(self, entries: list[Present[T]], following: str | None) -> None:

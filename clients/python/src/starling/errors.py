@@ -1,12 +1,10 @@
 """The errors that calls raise. Each says what to do."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from .entry import Entry
+# `entry` imports this module.
+lazy from .entry import Entry
 
 
 class Error(Exception):

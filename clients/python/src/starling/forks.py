@@ -1,7 +1,5 @@
 """Connections and locks don't survive a fork: the child needs its own."""
 
-from __future__ import annotations
-
 import os
 from typing import Protocol
 from weakref import WeakSet

@@ -1,7 +1,5 @@
 """Logs the hints that nodes add to responses, such as why a query can't match."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from .nodes import log

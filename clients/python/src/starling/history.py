@@ -1,7 +1,5 @@
 """Records the failed attempts of one request, and builds its final error."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Iterator

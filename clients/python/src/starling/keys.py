@@ -1,13 +1,10 @@
 """Keys: text or bytes here, bytes in the store."""
 
-from __future__ import annotations
-
 import base64
 import re
-from typing import Union
 from urllib.parse import quote
 
-Key = Union[str, bytes]
+type Key = str | bytes
 
 # Text keys are UTF-8. Invalid bytes map to lone surrogates, and back (PEP 383).
 _ERRORS = "surrogateescape"
@@ -50,12 +47,12 @@ def path_of(bucket: str, key: Key) -> str:
 
 def to_base64url(raw: bytes) -> str:
     """Base64url without padding, as paths and `key64` have it."""
-    return base64.urlsafe_b64encode(raw).rstrip(b"=").decode()
+    return base64.urlsafe_b64encode(raw, padded=False).decode()
 
 
 def from_base64url(text: str) -> bytes:
     """Reads `key64`, with padding or without."""
-    return base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
+    return base64.urlsafe_b64decode(text)
 
 
 def check_bucket(name: str) -> str:

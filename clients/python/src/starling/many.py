@@ -1,9 +1,7 @@
 """The calls of a bucket that have many keys, as steps for a driver."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
-from typing import Any, TypeVar, Union
+from typing import Any
 
 from .answers import Answer
 from .batches import Batch, Operation, in_requests
@@ -19,9 +17,7 @@ from .readings import key_in, listed_entry, staleness_in_item
 from .requests import Deadline, Request
 from .steps import Steps
 
-T = TypeVar("T")
-
-Items = Union[Mapping[str, T], Mapping[bytes, T], Iterable[tuple[Key, T]]]
+type Items[T] = Mapping[str, T] | Mapping[bytes, T] | Iterable[tuple[Key, T]]
 
 # The largest page size. Nodes return fewer keys if the values are large.
 _MOST_KEYS = 1_000
@@ -40,7 +36,7 @@ def _many(keys: Iterable[Key]) -> Iterable[Key]:
     return keys
 
 
-class BucketCalls(Calls[T]):
+class BucketCalls[T](Calls[T]):
     """All calls of a bucket, for any driver."""
 
     def put_many(self, items: Items[T], given: Mapping[str, Any]) -> Steps[None]:

@@ -1,7 +1,5 @@
 """HTTP/1.1 messages as bytes."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 

@@ -1,14 +1,12 @@
 """Chooses the order of the nodes, and pauses those that fail or are slow."""
 
-from __future__ import annotations
-
 import itertools
 import logging
 import math
 import threading
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from enum import Enum
-from typing import Callable, NamedTuple
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 import httpx

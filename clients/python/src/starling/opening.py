@@ -1,11 +1,9 @@
 """The shared parts of both clients: settings, and the opening of buckets."""
 
-from __future__ import annotations
-
 import builtins
 import copy
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Callable, Generic, TypeVar, overload
+from collections.abc import Callable, Iterable
+from typing import Any, Self, Unpack, overload
 
 from .many import BucketCalls
 from .nodes import Nodes, parse_addresses
@@ -15,20 +13,12 @@ from .sessions import Session
 from .values import Bytes, ConvertedJson, Hook, Text, Values
 from .wire import Proxy, Verify, pool_settings
 
-if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
 
-# The buckets of a client. Those without a default give `None` for a missing key.
-OfJson = TypeVar("OfJson")
-OfJsonOrNone = TypeVar("OfJsonOrNone")
-OfText = TypeVar("OfText")
-OfTextOrNone = TypeVar("OfTextOrNone")
-OfBytes = TypeVar("OfBytes")
-OfBytesOrNone = TypeVar("OfBytesOrNone")
+class Opening[OfJson, OfJsonOrNone, OfText, OfTextOrNone, OfBytes, OfBytesOrNone]:
+    """The base class of the blocking and the asynchronous client.
 
-
-class Opening(Generic[OfJson, OfJsonOrNone, OfText, OfTextOrNone, OfBytes, OfBytesOrNone]):
-    """The base class of the blocking and the asynchronous client."""
+    The type parameters are the client's buckets. Those without a default give `None` for a missing key.
+    """
 
     def __init__(
         self,

@@ -1,21 +1,19 @@
 """The options of calls, buckets and clients."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import timedelta
-from typing import Any, Literal, NamedTuple, TypedDict, Union
+from typing import Any, Literal, NamedTuple, TypedDict
 from urllib.parse import quote
 
 from .keys import Key
 
-Level = Literal["one", "two", "three", "quorum", "all", "any"]
+type Level = Literal["one", "two", "three", "quorum", "all", "any"]
 """How many replicas have to answer. `any` is for writes: one durable copy, on whatever node."""
 
-Ttl = Union[str, float, timedelta]
+type Ttl = str | float | timedelta
 """How long a value lives: seconds as a number, a `timedelta`, or text such as `"30m"` and `"none"`."""
 
-Scalar = Union[str, int, float, bool, None]
+type Scalar = str | int | float | bool | None
 """The value of an indexed field. `None` is JSON's `null`."""
 
 LEAST_TTL_SECONDS = 0.001

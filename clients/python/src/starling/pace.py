@@ -1,7 +1,5 @@
 """Tells a slow node from the others. `clients/behaviours/README.md` has the rules."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 # An attempt is slow if it takes this many times as long as at the fastest other node.

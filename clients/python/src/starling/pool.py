@@ -4,10 +4,9 @@ The HTTP library's pool compares all pairs of connections on each request, which
 connections. This pool does no I/O: the caller closes surplus connections.
 """
 
-from __future__ import annotations
-
 import threading
-from typing import Callable, Generic, Protocol, TypeVar
+from collections.abc import Callable
+from typing import Protocol
 
 from .nodes import MOST_CONNECTIONS as MOST_CONNECTIONS
 from .nodes import Address
@@ -23,10 +22,7 @@ class Connection(Protocol):
         """Whether it can take a request."""
 
 
-C = TypeVar("C", bound=Connection)
-
-
-class Pool(Generic[C]):
+class Pool[C: Connection]:
     """The open connections of a client. Safe for threads."""
 
     def __init__(self, create: Callable[[Address], C], most: float = MOST_CONNECTIONS) -> None:

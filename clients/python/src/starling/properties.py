@@ -1,7 +1,5 @@
 """Changes the properties of a bucket, which the cluster keeps."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

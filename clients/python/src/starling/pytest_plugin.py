@@ -1,7 +1,5 @@
 """Fixtures for pytest, which finds them once the package is installed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,11 +1,9 @@
 """Queries of an index, as steps for a driver."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Mapping, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from .answers import Answer
 from .calls import Calls
@@ -18,12 +16,10 @@ from .readings import key_in, listed_entry
 from .requests import Request
 from .steps import Steps
 
-T = TypeVar("T")
-
 _MOST_KEYS = 1_000
 
 
-class Query(Generic[T]):
+class Query[T]:
     """A checked query. It sends no consistency level, because nodes refuse every level here."""
 
     def __init__(self, calls: Calls[T], index: str, equal: Sequence[Any], given: Mapping[str, Any]) -> None:

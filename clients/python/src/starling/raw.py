@@ -1,7 +1,5 @@
 """Requests to the rest of the API, with the failover that all calls have."""
 
-from __future__ import annotations
-
 import json
 import string
 from collections.abc import Mapping

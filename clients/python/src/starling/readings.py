@@ -1,11 +1,9 @@
 """Parses entries from the responses to GETs, lists and batches."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from .answers import Answer
 from .attributes import attributes_in, attributes_in_item
@@ -13,10 +11,8 @@ from .entry import Found, Missing, Present, Seen
 from .keys import from_base64url, to_text
 from .values import Body, Values
 
-T = TypeVar("T")
 
-
-def entry_of(answer: Answer, key: str, values: Values[T]) -> Found[T, Any]:
+def entry_of[T](answer: Answer, key: str, values: Values[T]) -> Found[T, Any]:
     """Parses the response to a GET."""
     if answer.status == 300:
         siblings = json.loads(answer.body)["siblings"]
@@ -67,7 +63,7 @@ def key_in(item: Mapping[str, Any]) -> str:
     return to_text(from_base64url(item["key64"]) if item.get("key64") else item["key"])
 
 
-def listed_entry(item: Mapping[str, Any], key: str | None, values: Values[T]) -> Present[T]:
+def listed_entry[T](item: Mapping[str, Any], key: str | None, values: Values[T]) -> Present[T]:
     """Parses an item of a list or a batch. If `key` is `None`, uses the item's key."""
     versions = item.get("versions") or [item]
     return Present(key or key_in(item), seen_in_item(item, len(versions)), _live(versions), values)

@@ -1,7 +1,5 @@
 """A request that can be sent to any node, and its deadline."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 
@@ -38,7 +36,7 @@ class Deadline:
         return min(now + self.seconds * _SHARE, self.end)
 
 
-Headers = list[tuple[str, str]]
+type Headers = list[tuple[str, str]]
 
 
 class Request:

@@ -1,10 +1,8 @@
 """Sends a request to one node after another, until it gets a final response or times out."""
 
-from __future__ import annotations
-
 import re
+from collections.abc import Callable
 from functools import partial
-from typing import Callable
 
 from .answers import NOT_UNIQUE, Answer, Outcome
 from .attempts import Attempt

@@ -3,8 +3,6 @@
 Requests for one key are serialized. If two ran concurrently, neither token would cover the other request.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 from collections.abc import Iterator, Sequence
@@ -64,7 +62,7 @@ class Session:
             answer = yield from self._sender.send(request, deadline)
             received = request.tokens_in(answer)
             with self._lock:
-                for name, old, new in zip(names, sent, received):
+                for name, old, new in zip(names, sent, received, strict=True):
                     self._tokens.advance(name, old, new)
             return answer
 

@@ -5,15 +5,11 @@ receives the outcome, and finally returns the result. So one core serves blockin
 and tests without a network.
 """
 
-from __future__ import annotations
-
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from concurrent.futures import Future
-from typing import Any, Callable, NamedTuple, TypeVar, Union
+from typing import Any, NamedTuple
 
 from .nodes import Address
-
-T = TypeVar("T")
 
 
 class Outgoing(NamedTuple):
@@ -66,5 +62,5 @@ class Until(NamedTuple):
     until: float
 
 
-Step = Union[Try, Wait, Ask, Until]
-Steps = Generator[Step, Any, T]
+type Step = Try | Wait | Ask | Until
+type Steps[T] = Generator[Step, Any, T]

@@ -4,20 +4,18 @@ The HTTP library times each read and write separately, so a response that trickl
 library passes its timeout values on to the stream, and these streams treat them as points in time.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading
 from asyncio import CancelledError
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from concurrent import futures
-from typing import Any, Callable
+from typing import Any
 
 import httpcore
 from anyio import CancelScope
 
-Clock = Callable[[], float]
+type Clock = Callable[[], float]
 
 # A large body is written in parts, so that a slow reader is noticed.
 _PART_BYTES = 1 << 18
@@ -55,7 +53,7 @@ def _look_up(host: str, port: int, seconds: float | None) -> list[Any]:
         ask()
     try:
         return found.result(seconds)
-    except futures.TimeoutError as error:
+    except TimeoutError as error:
         raise httpcore.ConnectTimeout(f"no name server has told the address of {host}") from error
     except OSError as error:
         raise httpcore.ConnectError(str(error)) from error
@@ -114,13 +112,13 @@ class Backend(httpcore.SyncBackend):
     ) -> httpcore.NetworkStream:
         found = _look_up(host, port, _left(timeout, self._now, httpcore.ConnectTimeout))
         # One address may be unreachable, so each gets a share of the time.
-        for left, (*_, address) in zip(range(len(found), 0, -1), found):
+        for left, (*_, address) in zip(range(len(found), 0, -1), found, strict=True):
             seconds = _left(timeout, self._now, httpcore.ConnectTimeout)
             part = None if seconds is None else seconds / left
             try:
                 stream = super().connect_tcp(str(address[0]), port, part, local_address, socket_options)
                 return Stream(stream, self._now)
-            except (httpcore.ConnectError, httpcore.ConnectTimeout):
+            except httpcore.ConnectError, httpcore.ConnectTimeout:
                 if left == 1:
                     raise
         raise httpcore.ConnectError(f"{host} has no address")

@@ -1,7 +1,5 @@
 """A real node for the tests of an application."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """The tokens that a session keeps."""
 
-from __future__ import annotations
-
 import re
 from collections import OrderedDict
 

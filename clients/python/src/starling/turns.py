@@ -7,19 +7,17 @@ the wait for a turn is short.
 A session has its own queues, which never skip a slow request.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
+from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Callable
 
 from .forks import renew_after_fork
 
 # After this time, a slow update stops blocking the next one.
 LONGEST_SECONDS = 0.25
 
-Name = tuple[str, bytes]
+type Name = tuple[str, bytes]
 
 
 class Turn:

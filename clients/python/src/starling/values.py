@@ -1,18 +1,14 @@
 """Value formats: encoding, decoding and the merging of siblings."""
 
-from __future__ import annotations
-
 import base64
 import copy
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import reduce
-from typing import Any, Callable, Generic, NamedTuple, NoReturn, TypeVar
+from typing import Any, NamedTuple, NoReturn
 
 from .attributes import Attributes
 from .packing import GZIP_START, is_gzip, is_plain, unpacked
-
-T = TypeVar("T")
 
 
 class Body(NamedTuple):
@@ -25,7 +21,7 @@ class Body(NamedTuple):
     """When it was written: in RFC 3339, or as `Last-Modified` if a GET has found no siblings."""
 
 
-class Format(Generic[T]):
+class Format[T]:
     """Converts values to bytes and back. Rejects values that would not round-trip."""
 
     name: str
@@ -76,7 +72,7 @@ class Json(Format[Any]):
         return b'"json":' + data if is_usual else super().in_batch(data, content_type)
 
 
-Hook = Callable[[Any], Any]
+type Hook = Callable[[Any], Any]
 
 
 class ConvertedJson(Json):
@@ -182,7 +178,7 @@ _ESCAPING = json.JSONEncoder(allow_nan=False, separators=(",", ":"))
 _DECODER = json.JSONDecoder(parse_float=_parse_float, parse_constant=_refuse_constant)
 
 
-class Values(Generic[T]):
+class Values[T]:
     """A bucket's format, its default, and its merge function."""
 
     def __init__(

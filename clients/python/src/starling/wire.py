@@ -1,10 +1,8 @@
 """The HTTP helpers of both drivers."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterable
-from typing import Any, Union
+from typing import Any
 
 import httpcore
 import httpx
@@ -14,8 +12,8 @@ from .messages import headers_of
 from .nodes import Address
 from .steps import Outgoing
 
-Verify = Union[ssl.SSLContext, str, bool]
-Proxy = Union[str, httpx.URL, httpx.Proxy]
+type Verify = ssl.SSLContext | str | bool
+type Proxy = str | httpx.URL | httpx.Proxy
 
 # Nodes close idle connections after 75 s. The client stops using them earlier, to avoid a race.
 IDLE_SECONDS = 60.0

@@ -1,7 +1,5 @@
 """Plays the behaviours that all client libraries share (`clients/behaviours`)."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any
@@ -16,5 +14,5 @@ def read_behaviours(kind: str) -> dict[str, dict[str, Any]]:
     return {
         f"{file.stem}: {behaviour['name']}": behaviour
         for file in files
-        for behaviour in json.loads(file.read_text(encoding="utf-8"))
+        for behaviour in json.loads(file.read_text())
     }

@@ -1,7 +1,5 @@
 """One interface for both clients, so that each behaviour is played with both."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

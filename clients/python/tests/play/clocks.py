@@ -1,7 +1,5 @@
 """Clocks that are set forward in place of waiting."""
 
-from __future__ import annotations
-
 import threading
 import time
 

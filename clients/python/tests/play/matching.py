@@ -1,7 +1,5 @@
 """Compares actual values with a behaviour's expectations."""
 
-from __future__ import annotations
-
 from typing import Any
 
 
@@ -22,7 +20,8 @@ class Names:
             return next(filter(None, found), None)
         if isinstance(expected, list) and isinstance(actual, list) and len(expected) == len(actual):
             found = (
-                self.mismatch(*pair, f"{at}[{index}]") for index, pair in enumerate(zip(expected, actual))
+                self.mismatch(*pair, f"{at}[{index}]")
+                for index, pair in enumerate(zip(expected, actual, strict=True))
             )
             return next(filter(None, found), None)
         is_same = expected == actual and isinstance(expected, bool) == isinstance(actual, bool)

@@ -1,12 +1,10 @@
 """Goes through the steps of a behaviour with a client."""
 
-from __future__ import annotations
-
 import base64
 import json
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Callable
+from typing import Any
 
 import starling
 from starling.entry import Edited

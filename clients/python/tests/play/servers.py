@@ -1,7 +1,5 @@
 """HTTP servers that respond according to a behaviour's script."""
 
-from __future__ import annotations
-
 import base64
 import json
 import socket
