@@ -5,7 +5,7 @@ set -euo pipefail
 
 HERE="$(dirname "$(realpath "${BASH_SOURCE[0]}")")"
 export REPOSITORY="$HERE/../../.." PIP_QUIET=1 PIP_DISABLE_PIP_VERSION_CHECK=1
-readonly DJANGO="django==${DJANGO_VERSION:-5.2.20}"
+readonly DJANGO="django==${DJANGO_VERSION:-6.1.4}"
 
 PROJECT="$(mktemp -d)"
 trap 'rm -rf "$PROJECT"' EXIT
@@ -14,7 +14,7 @@ cp "$HERE"/*.py .
 python3 -m venv venv
 export PATH="$PROJECT/venv/bin:$PATH"
 pip wheel --no-deps "$REPOSITORY/clients/python"
-pip install --no-compile starling_client-*.whl "$DJANGO" pytest uvicorn
+pip install --no-compile starling_client-*.whl "$DJANGO" 'pytest>=9.2.0' 'uvicorn>=0.59.1'
 
 # Only the source package has Django's own tests.
 pip download --no-deps --no-binary django "$DJANGO"

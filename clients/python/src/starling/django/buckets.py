@@ -1,7 +1,5 @@
 """Turns the settings of a cache into buckets that have the right properties."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import os

@@ -1,13 +1,10 @@
 """The cache backend."""
 
-from __future__ import annotations
-
 import json
 import pickle
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
-from asgiref.sync import sync_to_async
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 
 from ..client import Bucket
@@ -16,8 +13,6 @@ from ..errors import Conflict, Error, MaybeWritten, Refused, SomeFailed
 from ..keys import to_bytes
 from ..nodes import log
 from .buckets import buckets_of, has_failed_condition, storable, ttl_of
-
-T = TypeVar("T")
 
 
 def _is_counter(value: object) -> bool:
@@ -69,7 +64,7 @@ class Cache(BaseCache):
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
         return None if seconds is None else max(float(seconds), 0)
 
-    def _attempt(self, call: Callable[[], T], if_down: T) -> T:
+    def _attempt[T](self, call: Callable[[], T], if_down: T) -> T:
         try:
             return call()
         except Error as error:
@@ -175,8 +170,10 @@ class Cache(BaseCache):
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         keys = list(keys)
         names = [self._key(key, version) for key in keys]
-        entries = self._attempt(lambda: self._reader.get_many(names), None) or []
-        return {key: _decode(entry.value) for key, entry in zip(keys, entries) if entry}
+        entries = self._attempt(lambda: self._reader.get_many(names), None)
+        if entries is None:
+            return {}
+        return {key: _decode(entry.value) for key, entry in zip(keys, entries, strict=True) if entry}
 
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
@@ -212,19 +209,3 @@ class Cache(BaseCache):
 
     def clear(self) -> None:
         self._bucket.clear()
-
-    # Django runs the other methods in a thread too. For these, it would call `get` and `set` key by key.
-
-    async def aincr(self, key: Any, delta: int = 1, version: int | None = None) -> Any:
-        return await sync_to_async(self.incr)(key, delta, version)
-
-    async def aget_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
-        return await sync_to_async(self.get_many)(keys, version)
-
-    async def aset_many(
-        self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
-    ) -> list[Any]:
-        return await sync_to_async(self.set_many)(data, timeout, version)
-
-    async def adelete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
-        await sync_to_async(self.delete_many)(keys, version)

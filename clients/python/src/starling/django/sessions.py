@@ -5,8 +5,6 @@ there, while a node stalls or at another site. So the end of a session first wri
 which no save touches, and which outlives the session.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any
 
