@@ -12,11 +12,10 @@ Gives up: nobody can sign up or be found while most replicas of the bucket are d
 import contextlib
 import secrets
 import sys
-from typing import Optional
 
 import starling
 
-Account = dict[str, str]
+type Account = dict[str, str]
 
 
 class Accounts:
@@ -37,14 +36,14 @@ class Accounts:
         except starling.Conflict:
             return self.bucket.get(self._key(user)).value == account
 
-    def owner(self, mail: str) -> Optional[str]:
+    def owner(self, mail: str) -> str | None:
         key = next(self.bucket.find_keys("by-mail", self.site, mail.lower()), None)
         return None if key is None else key.removeprefix(f"{self.site}/")
 
     def change_mail(self, user: str, mail: str) -> bool:
         """Returns false if somebody else has the address. The same write frees the old one."""
 
-        def change(account: starling.Draft[Optional[Account]]) -> None:
+        def change(account: starling.Draft[Account | None]) -> None:
             if account.value is None:
                 raise KeyError(user)
             account.value["mail"] = mail.lower()

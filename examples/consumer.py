@@ -25,7 +25,7 @@ class Payment(NamedTuple):
     cents: int
 
 
-Booked = dict[str, int]
+type Booked = dict[str, int]
 
 
 class Accounts:

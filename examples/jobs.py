@@ -38,7 +38,7 @@ def put(node: str, path: str, body: bytes, headers: dict[str, str]) -> bool:
             if error.code not in (429, 503, 504):
                 return is_in_doubt
             is_in_doubt |= json.load(error).get("maybe_applied", True)
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             # No answer, or only a part of one.
             is_in_doubt = True
     sys.exit(f"{node} does not store {path}")

@@ -16,12 +16,12 @@ import secrets
 import sys
 import time
 from collections.abc import Iterator
-from typing import Any, Optional
+from typing import Any
 
 import starling
 
-Job = dict[str, Any]
-Lease = starling.Present[Job]
+type Job = dict[str, Any]
+type Lease = starling.Present[Job]
 
 # Workers choose among this many of the oldest jobs, so that they don't all compete for the first one.
 CANDIDATES = 16
@@ -39,7 +39,7 @@ class Queue:
         with contextlib.suppress(starling.Conflict):
             self.bucket.create(f"{self.name}/{job_id}", job)
 
-    def take(self, worker: str, seconds: float) -> Optional[Lease]:
+    def take(self, worker: str, seconds: float) -> Lease | None:
         """Leases a job that is due for this long. Returns `None` if there is none."""
         for job in self._due_jobs():
             leased = {**job.value, "worker": worker, "due": time.time() + seconds}
@@ -47,7 +47,7 @@ class Queue:
                 return self.bucket.put(job.key, leased, replaces=job)
         return None
 
-    def extend(self, lease: Lease, seconds: float) -> Optional[Lease]:
+    def extend(self, lease: Lease, seconds: float) -> Lease | None:
         """Returns a lease that lasts this long from now, or `None` if another worker has taken the job."""
         with contextlib.suppress(starling.Conflict):
             return self.bucket.put(lease.key, {**lease.value, "due": time.time() + seconds}, replaces=lease)

@@ -11,7 +11,6 @@ Gives up: nobody can choose a name while most replicas of the bucket are down.
 
 import secrets
 import sys
-from typing import Optional
 
 import starling
 
@@ -40,7 +39,7 @@ class Names:
                 if old.key not in conflict.keys:
                     return False
 
-    def owner(self, name: str) -> Optional[str]:
+    def owner(self, name: str) -> str | None:
         return self.bucket.get(self._key(name)).value
 
     def _key(self, name: str) -> str:

@@ -18,7 +18,7 @@ from typing import Any
 import starling
 
 STATES = ["", "placed", "paid", "sent"]
-Order = dict[str, Any]
+type Order = dict[str, Any]
 
 
 def merge(a: Order, b: Order) -> Order:

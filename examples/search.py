@@ -13,7 +13,6 @@ import re
 import secrets
 import sqlite3
 import sys
-from typing import Optional
 
 import starling
 
@@ -37,6 +36,9 @@ class Index:
         self.sql = sqlite3.connect(file)
         self.sql.executescript(SCHEMA)
 
+    def close(self) -> None:
+        self.sql.close()
+
     def follow(self, *, forever: bool = True) -> None:
         """Keeps the index up to date. Without `forever`, returns once the index has caught up."""
         (position,) = self.sql.execute("SELECT position FROM progress").fetchone()
@@ -58,7 +60,7 @@ class Index:
             progress = [page.next, copy, is_copying]
             self.sql.execute("UPDATE progress SET position = ?, copy = ?, is_copying = ?", progress)
 
-    def _replace(self, key: str, text: Optional[str], copy: int) -> None:
+    def _replace(self, key: str, text: str | None, copy: int) -> None:
         self.sql.execute("DELETE FROM words WHERE key = ?", [key])
         words = set(re.findall(r"\w+", (text or "").casefold()))
         self.sql.executemany("INSERT INTO words VALUES (?, ?, ?)", [(word, key, copy) for word in words])
@@ -86,6 +88,7 @@ def main() -> None:
     articles.delete(f"{run}dodo")
     articles.configure(changes=True)
     show("after a reset")
+    index.close()
 
 
 if __name__ == "__main__":

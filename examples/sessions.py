@@ -10,7 +10,6 @@ deleted at once, on every node, and its space is reclaimed later.
 import secrets
 import sys
 import time
-from typing import Optional
 
 import starling
 
@@ -28,7 +27,7 @@ class Sessions:
         self.users.create(session, user, ttl=TTL_SECONDS)
         return session
 
-    def user_of(self, session: str) -> Optional[str]:
+    def user_of(self, session: str) -> str | None:
         """Returns the user, and extends the session. `None` for an expired, ended or unknown session."""
         found, ended = self.users.get_many([session, f"ended/{session}"])
         if found.value and not ended and self.users.touch(session, TTL_SECONDS):

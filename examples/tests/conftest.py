@@ -1,7 +1,5 @@
 """Fixtures for the patterns: three nodes, and load while one of them dies."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -16,7 +14,7 @@ WAVE = 12
 # Machines that run tests may be slow.
 TIMEOUT_SECONDS = 30.0
 
-Load = Callable[[Callable[[int], object]], int]
+type Load = Callable[[Callable[[int], object]], int]
 
 
 @pytest.fixture(scope="session")

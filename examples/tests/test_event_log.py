@@ -1,7 +1,5 @@
 """The event log keeps its promises while a node dies, responses are lost and clocks differ."""
 
-from __future__ import annotations
-
 from functools import partial
 from threading import Barrier
 from typing import Any

@@ -1,7 +1,5 @@
 """The patterns in exact buckets keep their promises while a node dies."""
 
-from __future__ import annotations
-
 import pytest
 import starling
 from conftest import Load

@@ -1,10 +1,9 @@
 """The programs that follow changes miss nothing while a node dies."""
 
-from __future__ import annotations
-
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -22,7 +21,8 @@ def test_the_index_ends_with_the_words_of_the_bucket(db: starling.Client, load: 
 
     def follow() -> None:
         while not is_over.wait(0.05):  # Each round is a new process that has only the file.
-            Index(articles, file, "load/").follow(forever=False)
+            with closing(Index(articles, file, "load/")) as index:
+                index.follow(forever=False)
 
     def write(number: int) -> None:
         articles.put(f"load/{number}", "draft")
@@ -38,30 +38,31 @@ def test_the_index_ends_with_the_words_of_the_bucket(db: starling.Client, load: 
         finally:
             is_over.set()
         following.result()
-    index = Index(articles, file, "load/")
-    index.follow(forever=False)
-    assert index.find("final") == sorted(f"{number}" for number in range(calls) if number % 3)
-    assert index.find("draft") == []
+    with closing(Index(articles, file, "load/")) as index:
+        index.follow(forever=False)
+        assert index.find("final") == sorted(f"{number}" for number in range(calls) if number % 3)
+        assert index.find("draft") == []
 
 
 def test_the_index_survives_a_crash_in_the_middle_of_a_reset(db: starling.Client, tmp_path: Path) -> None:
     articles, file = open_articles(db), str(tmp_path / "index")
     articles.configure(changes=True)
     articles.put_many({f"reset/{number:03}": "word" for number in range(250)})
-    Index(articles, file, "reset/").follow(forever=False)
+    with closing(Index(articles, file, "reset/")) as index:
+        index.follow(forever=False)
     articles.configure(changes=False)
     articles.delete("reset/000")
     articles.configure(changes=True)
 
-    dying = Index(articles, file, "reset/")
-    (position,) = dying.sql.execute("SELECT position FROM progress").fetchone()
-    first = next(articles.changes("reset/", since=position))
-    assert first.reset and not first.caught_up
-    dying.store(first)
+    with closing(Index(articles, file, "reset/")) as dying:
+        (position,) = dying.sql.execute("SELECT position FROM progress").fetchone()
+        first = next(articles.changes("reset/", since=position))
+        assert first.reset and not first.caught_up
+        dying.store(first)
 
-    index = Index(articles, file, "reset/")
-    index.follow(forever=False)
-    assert index.find("word") == [f"{number:03}" for number in range(1, 250)]
+    with closing(Index(articles, file, "reset/")) as index:
+        index.follow(forever=False)
+        assert index.find("word") == [f"{number:03}" for number in range(1, 250)]
 
 
 def test_the_relay_publishes_each_event_although_it_dies(db: starling.Client, load: Load) -> None:

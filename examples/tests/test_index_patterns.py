@@ -1,7 +1,5 @@
 """The patterns with indexes keep their promises while a node dies."""
 
-from __future__ import annotations
-
 import pytest
 import starling
 from accounts import Accounts

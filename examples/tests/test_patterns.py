@@ -1,7 +1,5 @@
 """Each pattern keeps its promise while a node dies."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import time

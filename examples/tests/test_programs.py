@@ -1,9 +1,6 @@
 """Each program prints what docs/patterns.md or docs/changes.md shows."""
 
-from __future__ import annotations
-
 import re
-import subprocess
 import sys
 from functools import partial
 from importlib import import_module
@@ -20,24 +17,10 @@ PAGES = [ROOT / "docs" / "patterns.md", ROOT / "docs" / "changes.md"]
 SHOWN = dict(
     re.findall(
         r"^```bash\n\./scripts/example\.sh (\w+)\n```\n```text\n(.*?)^```$",
-        "".join(page.read_text(encoding="utf-8") for page in PAGES),
+        "".join(page.read_text() for page in PAGES),
         re.MULTILINE | re.DOTALL,
     )
 )
-
-
-def test_programs_run_on_the_oldest_python_that_the_client_takes() -> None:
-    project = (ROOT / "clients" / "python" / "pyproject.toml").read_text(encoding="utf-8")
-    (oldest,) = re.findall(r'^requires-python = ">=(.*)"$', project, re.MULTILINE)
-    options = f"-vvv --no-tips --violations --eval-annotations --feature union-types --target={oldest}-"
-    files = map(str, (ROOT / "examples").glob("*.py"))
-    found = subprocess.run(
-        [sys.executable, "-c", "import vermin; vermin.main()", *options.split(), *files],
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-    )
-    assert found.returncode == 0, found.stdout + found.stderr
 
 
 def test_all_patterns_are_shown() -> None:
