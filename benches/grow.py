@@ -45,7 +45,7 @@ def parse_arguments() -> argparse.Namespace:
     return arguments
 
 
-def change_size(cluster: Cluster, verify: "subprocess.Popen[bytes]", arguments: argparse.Namespace) -> None:
+def change_size(cluster: Cluster, verify: subprocess.Popen[bytes], arguments: argparse.Namespace) -> None:
     wait_until_begun(cluster, verify)
     say("verify runs")
     growth = Growth(cluster, arguments.kill_every, arguments.seed, say)

@@ -30,7 +30,7 @@ class History:
         self.target.mkdir()
 
     @contextmanager
-    def running(self, command: str, *options: str) -> Iterator["subprocess.Popen[bytes]"]:
+    def running(self, command: str, *options: str) -> Iterator[subprocess.Popen[bytes]]:
         """Starts a command. After the block, waits for its end, and reports its time and memory."""
         cluster, began = self.cluster, time.monotonic()
         variables = {"STARLING_NODE": cluster.url(1), "XDG_CACHE_HOME": str(cluster.folder)}

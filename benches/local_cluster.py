@@ -55,7 +55,7 @@ class Cluster:
             yield from page["keys"]
             cursor = page["next"]
 
-    def bench(self, workload: str, bucket: str, options: str) -> "subprocess.Popen[bytes]":
+    def bench(self, workload: str, bucket: str, options: str) -> subprocess.Popen[bytes]:
         """Starts `starling bench` with JSON values."""
         arguments = f"{workload} --node http://127.0.0.1:{self.port} --bucket {bucket} {options}"
         command = [str(self.binary), "bench", *arguments.split(), "--json-values", "--json"]

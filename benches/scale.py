@@ -10,13 +10,6 @@ from scaling.cluster import StepError, add_cluster_options, empty_cluster, posit
 from scaling.usage import report
 
 
-def step(text: str) -> str:
-    # Before Python 3.12, `choices` rejects an empty list of positional arguments.
-    if text not in nodes.STEPS:
-        raise argparse.ArgumentTypeError(f"choose from {', '.join(nodes.STEPS)}")
-    return text
-
-
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path, help="a release build")
@@ -25,7 +18,7 @@ def parse_arguments() -> argparse.Namespace:
     of_nodes = modes.add_parser("nodes", help="form a cluster, and measure operations on it")
     add = of_nodes.add_argument
     add("size", type=positive, metavar="N", help="the number of founders, at least 3")
-    add("steps", type=step, nargs="*", metavar="STEP", help=f"any of {', '.join(nodes.STEPS)} (all)")
+    add("steps", choices=nodes.STEPS, nargs="*", metavar="STEP", help="any of %(choices)s (all)")
 
     of_buckets = modes.add_parser("buckets", help="measure three nodes with more and more buckets")
     add = of_buckets.add_argument

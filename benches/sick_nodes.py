@@ -72,7 +72,7 @@ def measure(store: Store, role: str, arguments: argparse.Namespace) -> dict[str,
     return {fault: cells(measured, samples["none"]) for fault, measured in samples.items()}
 
 
-def started_roles(arguments: argparse.Namespace) -> Generator[tuple[Store, str], None, None]:
+def started_roles(arguments: argparse.Namespace) -> Generator[tuple[Store, str]]:
     """Runs one store after the other, and yields it with each role of its faulty node."""
     for kind, binary in (Starling, arguments.binary), (Etcd, arguments.etcd):
         if not binary:

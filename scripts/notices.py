@@ -60,7 +60,7 @@ UNLISTED_IN_STD = {
 }
 
 # A package in the output of `cargo metadata`.
-Crate = dict[str, Any]
+type Crate = dict[str, Any]
 
 
 class NoticeError(Exception):
@@ -166,7 +166,7 @@ def components() -> Iterator[Component]:
     for crate in linked_crates(host):
         yield from crate_components(crate, apache)
     yield from standard_library(docs)
-    # Each build for Linux has GCC's startup code. Packaged builds also have libstdc++.
+    # Each build for Linux has GCC's startup code and libstdc++.
     if "linux" in host:
         yield Component(
             "GCC's runtime, as far as it is linked statically (GPL-3.0-or-later WITH GCC-exception-3.1)",

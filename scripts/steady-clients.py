@@ -38,7 +38,7 @@ class Node:
         try:
             connection.request("GET", "/readyz")
             self.is_ready = connection.getresponse().status == 200
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self.is_ready = False
         finally:
             connection.close()
@@ -93,7 +93,7 @@ class Client:
             self.connection.request(method, f"/v1/kv/steady/{key}", body, headers)
             answer = self.connection.getresponse()
             text = answer.read().decode()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self.outcomes["cut"] += 1
             self.leave()
             return None

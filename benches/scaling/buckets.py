@@ -13,7 +13,7 @@ from . import probe
 from .cluster import Cluster, StepError, name
 from .usage import Usage, false_downs, measure_idle, measured, report, timed
 
-Properties = dict[str, object]
+type Properties = dict[str, object]
 
 TTL: Properties = {"ttl": "1d"}
 QUOTA: Properties = {"limits": {"stored_bytes": 1 << 30}}

@@ -1,6 +1,7 @@
 """A cluster of child processes. Unlike scripts/cluster.sh, it starts a node within milliseconds."""
 
 import argparse
+import itertools
 import os
 import shutil
 import signal
@@ -183,10 +184,9 @@ class Cluster:
 
     def put_keys(self, bucket: str, count: int) -> None:
         """Writes the keys k0, k1 and so on. Each value has the field `term`."""
-        for first in range(0, count, 100):
+        for keys in itertools.batched(range(count), 100, strict=False):
             operations = [
-                {"method": "PUT", "bucket": bucket, "key": f"k{key}", "json": {"term": key}}
-                for key in range(first, min(count, first + 100))
+                {"method": "PUT", "bucket": bucket, "key": f"k{key}", "json": {"term": key}} for key in keys
             ]
             self.write_batch(operations)
 
@@ -260,7 +260,7 @@ class Cluster:
         )
 
 
-def cpu_seconds_of(process: "subprocess.Popen[bytes]") -> float:
+def cpu_seconds_of(process: subprocess.Popen[bytes]) -> float:
     if process.returncode is not None:
         return 0.0
     # This is the clock of clock_getcpuclockid(3). The times in /proc have steps of 10 ms.

@@ -14,7 +14,7 @@ FOUNDERS = range(1, SEEDS + 1)
 DOWN_SECONDS = 2, 7
 MOST_AUTO_JOINERS = 4
 
-Say = Callable[[str], None]
+type Say = Callable[[str], None]
 
 
 def named(nodes: Sequence[int]) -> str:

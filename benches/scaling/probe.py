@@ -20,7 +20,7 @@ class Probe:
         self.waits: list[float] = []
         self.failed = 0
 
-    def __enter__(self) -> "Probe":
+    def __enter__(self) -> Probe:
         self.thread.start()
         return self
 
@@ -42,7 +42,7 @@ class Probe:
             self.connection.request("GET", f"/v1/kv/{BUCKET}/k0")
             response = self.connection.getresponse()
             response.read()
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             self.connection.close()
             return False
         # A repeated write of the key may have left siblings.

@@ -97,10 +97,10 @@ class Usage:
     def core_percent_each(self) -> float:
         return 100 * self.cpu_seconds / self.seconds / self.nodes
 
-    def cpu_seconds_above(self, idle: "Usage") -> float:
+    def cpu_seconds_above(self, idle: Usage) -> float:
         return self.cpu_seconds - idle.core_percent_each() / 100 * self.nodes * self.seconds
 
-    def peer_bytes_above(self, idle: "Usage") -> float:
+    def peer_bytes_above(self, idle: Usage) -> float:
         return self.peer_bytes - idle.peer_bytes / idle.counted_seconds * self.counted_seconds
 
     def figures(self) -> dict[str, object]:

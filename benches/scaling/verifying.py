@@ -15,7 +15,7 @@ MOST_OPERATIONS, MOST_SECONDS = 1_000_000, 6 * 3600
 @contextmanager
 def verifying(
     cluster: Cluster, nodes: Iterable[int], rate: int, settle: int
-) -> Iterator["subprocess.Popen[bytes]"]:
+) -> Iterator[subprocess.Popen[bytes]]:
     """Runs `starling verify` for as long as it allows. SIGINT makes it give its verdict earlier."""
     options = {
         "node": ",".join(map(cluster.url, nodes)),
@@ -35,7 +35,7 @@ def verifying(
         process.wait()
 
 
-def wait_until_begun(cluster: Cluster, verify: "subprocess.Popen[bytes]") -> None:
+def wait_until_begun(cluster: Cluster, verify: subprocess.Popen[bytes]) -> None:
     def has_begun() -> bool:
         if verify.poll() is not None:
             raise StepError("verify has ended early")

@@ -24,7 +24,7 @@ class Request:
 
 
 # The kinds of request by name. Each function makes a new request.
-Workload = Mapping[str, Callable[[], Request]]
+type Workload = Mapping[str, Callable[[], Request]]
 
 
 @dataclass(frozen=True)
@@ -58,7 +58,7 @@ class Connections:
             connection.request(request.method, request.path, body, headers)
             response = connection.getresponse()
             response.read()
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             connection.close()
             return "no response"
         self.idle.append(connection)

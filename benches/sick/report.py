@@ -39,7 +39,7 @@ def print_table(title: str, rows: Sequence[Sequence[str]]) -> None:
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     print()
     for name, *figures, errors in lines:
-        aligned = [name.ljust(widths[0]), *map(str.rjust, figures, widths[1:]), errors]
+        aligned = [name.ljust(widths[0]), *map(str.rjust, figures, widths[1:-1], strict=True), errors]
         print("  ".join(aligned).rstrip(), flush=True)
 
 

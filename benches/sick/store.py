@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from chaos import relay
 from chaos.calls import call, until
@@ -15,8 +15,6 @@ from chaos.nodes import Process, reserve_ports, spawn
 from chaos.sickness import FOR_EVER_MS
 
 from .load import Workload, run_load
-
-T = TypeVar("T")
 
 MOST_NODES = 9
 SET_UP_SECONDS = 120
@@ -85,7 +83,7 @@ class Store(ABC):
 
         return self.wait(f"{method} {path} succeeds", attempt)[0]
 
-    def wait(self, goal: str, attempt: Callable[[], T | None]) -> T:
+    def wait[T](self, goal: str, attempt: Callable[[], T | None]) -> T:
         def checked() -> T | None:
             for node, process in self.running.items():
                 if process.poll() is not None:

@@ -209,5 +209,5 @@ if __name__ == "__main__":
     except WrongUsageError as error:
         print(error, file=sys.stderr)
         sys.exit(WRONG_USAGE)
-    except (KeyboardInterrupt, BrokenPipeError):
+    except KeyboardInterrupt, BrokenPipeError:
         sys.exit(INTERRUPTED)

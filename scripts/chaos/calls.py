@@ -5,9 +5,7 @@ import json
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 @dataclass
@@ -21,7 +19,7 @@ class Response:
     def json(self) -> dict[str, Any]:
         try:
             return dict(json.loads(self.text))
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             return {}
 
     def __str__(self) -> str:
@@ -49,13 +47,13 @@ def call(
         response = connection.getresponse()
         names = {name.lower(): value for name, value in response.getheaders()}
         return Response(response.status, names, response.read().decode(errors="replace"))
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return Response()
     finally:
         connection.close()
 
 
-def until(attempt: Callable[[], T], seconds: float, pause: float = 0.1) -> T | None:
+def until[T](attempt: Callable[[], T], seconds: float, pause: float = 0.1) -> T | None:
     """The first true result of the attempts, or None after `seconds`."""
     end = time.monotonic() + seconds
     while not (result := attempt()):

@@ -72,7 +72,7 @@ class Lab:
         self.flipped: dict[int, FlippedBit] = {}
         self.loses_packets = False
 
-    def __enter__(self) -> "Lab":
+    def __enter__(self) -> Lab:
         return self
 
     def __exit__(self, *_: object) -> None:

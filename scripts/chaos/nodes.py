@@ -34,7 +34,7 @@ NOT_FOR_NODES = frozenset(
     for name in names
 )
 
-Process = subprocess.Popen[bytes]
+type Process = subprocess.Popen[bytes]
 
 
 class NoPortsError(Exception):

@@ -36,7 +36,7 @@ CHUNK_BYTES, QUEUED_CHUNKS = 1 << 16, 256
 # The state of an open connection in /proc/net/tcp.
 ESTABLISHED = " 01 "
 
-Link = tuple[int, int]
+type Link = tuple[int, int]
 
 
 class RelayError(Exception):

@@ -180,7 +180,7 @@ def two_disks(operator: Operator) -> None:
     operator.may_lose = True
 
 
-Scenario = tuple[Callable[[Operator], None], str]
+type Scenario = tuple[Callable[[Operator], None], str]
 
 SCENARIOS: dict[str, Scenario] = {
     **{

@@ -25,7 +25,7 @@ ITEM = re.compile(r"^((?:#\[(?s:.*?)\]\n)*)(\w.*\n(?:[ })\]].*\n|\n)*)", re.MULT
 DEFINITION = re.compile(r"(?:const |async )*(?:fn|struct|enum|trait|type|const|static) (\w+)")
 LEFT_OUT = re.compile(r'doc\(hidden\)|cfg\((any\()?(test|feature = "sim"|, )+\)')
 
-RustPath = tuple[str, ...]
+type RustPath = tuple[str, ...]
 
 
 @cache
@@ -56,9 +56,9 @@ class Module:
     commit: str
     folder: str
     source: str
-    parent: "Module | None" = None
+    parent: Module | None = None
 
-    def child(self, name: str) -> "Module | None":
+    def child(self, name: str) -> Module | None:
         """Returns the module that this module declares or imports under a name."""
         for _, item in ITEM.findall(self.source):
             item = re.sub(r"^pub(\(.*?\))? ", "", item)
@@ -74,7 +74,7 @@ class Module:
                 return module
         return None
 
-    def resolve(self, path: RustPath) -> "Module | None":
+    def resolve(self, path: RustPath) -> Module | None:
         """Returns `None` if the path names no module of the workspace."""
         if not path:
             return self

@@ -63,8 +63,8 @@ class Request:
 
 
 # Makes the request of the client with this number.
-Requests = Callable[[int], Request]
-Pair = Callable[["Node"], Iterator[tuple[str, Requests]]]
+type Requests = Callable[[int], Request]
+type Pair = Callable[[Node], Iterator[tuple[str, Requests]]]
 PAIRS: list[Pair] = []
 
 

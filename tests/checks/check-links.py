@@ -14,7 +14,7 @@ MENTION = re.compile(r"\bdocs/[\w/-]+\.md(?:#[\w-]+)?")
 
 
 def prose(page: Path) -> str:
-    return CODE.sub("", page.read_text(encoding="utf-8"))
+    return CODE.sub("", page.read_text())
 
 
 @cache

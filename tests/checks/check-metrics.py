@@ -9,7 +9,7 @@ from pathlib import Path
 
 from prometheus_client.parser import text_string_to_metric_families
 
-with open(sys.argv[1], encoding="utf-8") as file:
+with open(sys.argv[1]) as file:
     families = list(text_string_to_metric_families(file.read()))
 
 page = (Path(__file__).resolve().parents[2] / "docs/monitoring.md").read_text("utf-8")

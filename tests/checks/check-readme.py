@@ -54,7 +54,7 @@ def main() -> None:
     parser.add_argument("--path", required=True, help="where the binary is")
     arguments = parser.parse_args()
 
-    with open(arguments.document, encoding="utf-8") as file:
+    with open(arguments.document) as file:
         text = file.read()
     for offset in (0, 10, 20):
         text = re.sub(rf"\b{7070 + offset}\b", str(arguments.base_port + offset), text)

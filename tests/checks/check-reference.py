@@ -16,7 +16,7 @@ from typing import Any
 from uuid import uuid4
 
 ROOT = Path(__file__).resolve().parents[2]
-Headers = dict[str, str]
+type Headers = dict[str, str]
 JSON = {"Content-Type": "application/json"}
 UNITS = {"KiB": 1 << 10, "MiB": 1 << 20}
 NUMBER = re.compile(r"(\d[\d,.]*\d|\d)(?: (KiB|MiB)\b)?")
@@ -37,7 +37,7 @@ def same(page: str, what: str, found: set[Any], expected: set[Any]) -> None:
 
 
 def read(page: str) -> str:
-    return (ROOT / page).read_text(encoding="utf-8")
+    return (ROOT / page).read_text()
 
 
 def section(text: str, heading: str) -> str:

@@ -16,7 +16,7 @@ PORT = 6443
 LONGEST_WAIT_SECONDS = 240
 
 # An object of Kubernetes' API.
-Resource = dict[str, Any]
+type Resource = dict[str, Any]
 
 
 class CheckError(Exception):
@@ -116,7 +116,7 @@ class ControlPlane:
         try:
             self.request("GET", "/readyz")
             self.get("/api/v1/namespaces/default")
-        except (OSError, HTTPException, ApiError):
+        except OSError, HTTPException, ApiError:
             return False
         return True
 

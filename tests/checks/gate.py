@@ -23,7 +23,7 @@ class Passage(BaseHTTPRequestHandler):
     """One request on its way to the node."""
 
     protocol_version = "HTTP/1.1"
-    server: "Gate"
+    server: Gate
 
     def refuse(self, status: int, code: str, detail: str) -> None:
         """Answers with a problem."""

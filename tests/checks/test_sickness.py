@@ -104,7 +104,7 @@ class SickNodes(unittest.IsolatedAsyncioTestCase):
         process.wait()
         await until(lambda: not list(self.sicknesses.active()))
 
-    async def test_a_process_that_has_ended_is_not_starved(self):
+    async def test_a_process_that_has_ended_is_not_starved(self) -> None:
         process = self.start("pass")
         process.wait()
         await self.sicknesses.begin(Sickness("starve", 1, 50))
