@@ -46,8 +46,8 @@ function throughFetch(world) {
         }
     };
 }
-/** The errors of zlib and of Brotli. */
-const NOT_UNPACKED = /^(Z_|ERR__ERROR_)/;
+/** The errors of zlib, Brotli and Zstandard. */
+const NOT_UNPACKED = /^(Z_|ERR__ERROR_|ZSTD_error_)/;
 /** Errors while connecting, after which the request was certainly not sent. */
 const UNCONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_|EHOST|ENET|EADDRNOTAVAIL|UND_ERR_CONNECT_)/;
 const NO_HANDSHAKE = /CERT|^(ERR_TLS|ERR_SSL|SELF_SIGNED|UNABLE_TO)/;

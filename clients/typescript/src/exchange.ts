@@ -73,8 +73,8 @@ function throughFetch(world: World): Direct {
   };
 }
 
-/** The errors of zlib and of Brotli. */
-const NOT_UNPACKED = /^(Z_|ERR__ERROR_)/;
+/** The errors of zlib, Brotli and Zstandard. */
+const NOT_UNPACKED = /^(Z_|ERR__ERROR_|ZSTD_error_)/;
 
 /** Errors while connecting, after which the request was certainly not sent. */
 const UNCONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_|EHOST|ENET|EADDRNOTAVAIL|UND_ERR_CONNECT_)/;
