@@ -1,37 +1,26 @@
 // Sends requests with the module `http` of Node.js, which takes a fraction of the processor time of its `fetch`. This
 // file imports no module of Node.js and none of its types, so that bundlers for browsers accept it.
+import { hasDefaultDispatcher, isFetchBuiltIn } from "./dispatcher.js";
 /** Nodes close idle connections after 75 s. The client stops using them earlier, to avoid a race. */
 const AGENT = { keepAlive: true, timeout: 60_000, maxFreeSockets: 32 };
-const DISPATCHERS = [2, 1].map((version) => Symbol.for(`undici.globalDispatcher.${version}`));
 const utf8 = new TextEncoder();
 /** Returns a function that gives the direct way while the program has left `fetch` as Node.js made it. */
 export function directWay() {
-    const { process } = globalThis;
-    if (!process?.getBuiltinModule)
-        return undefined;
-    const direct = throughHttp((name) => process.getBuiltinModule?.(name));
-    let seen;
+    const direct = throughHttp();
+    let globals;
     return () => {
-        const globals = globalThis;
-        const dispatcher = DISPATCHERS.map((name) => globals[name]).find(Boolean);
-        const { fetch } = globalThis;
-        if (!seen || seen.fetch !== fetch || seen.dispatcher !== dispatcher) {
-            // Mocks, frameworks and other runtimes have their own `fetch`.
-            const isUsual = String(fetch).includes("internal/deps/undici") && isDefault(dispatcher);
-            seen = { fetch, dispatcher, isUsual };
-        }
-        return seen.isUsual ? direct : undefined;
+        if (!isFetchBuiltIn())
+            return undefined;
+        // Jest runs programs in a context with another global object than the one that `fetch` reads.
+        globals ??= load("node:vm").runInThisContext("globalThis");
+        return hasDefaultDispatcher(globals) ? direct : undefined;
     };
 }
-/** Programs give `fetch` a proxy or a certificate authority through its global dispatcher. */
-function isDefault(dispatcher) {
-    if (dispatcher === undefined)
-        return true;
-    const agent = Object(dispatcher);
-    const options = Object.getOwnPropertySymbols(agent).find((key) => key.description === "options");
-    return agent.constructor.name === "Agent" && options !== undefined && !agent[options]?.connect;
+function load(name) {
+    const { process } = globalThis;
+    return process.getBuiltinModule(name);
 }
-function throughHttp(load) {
+function throughHttp() {
     const schemes = new Map();
     const schemeOf = (protocol) => {
         const http = load(`node:${protocol.slice(0, -1)}`);

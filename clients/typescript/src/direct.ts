@@ -2,6 +2,7 @@
 // file imports no module of Node.js and none of its types, so that bundlers for browsers accept it.
 
 import type { Answer } from "./core/answer.js";
+import { hasDefaultDispatcher, isFetchBuiltIn } from "./dispatcher.js";
 import type { AnswerHeaders, FetchInit } from "./world.js";
 
 /** A request without its URL. */
@@ -34,41 +35,37 @@ type Unpack = (packed: Uint8Array, done: (error: unknown, plain: Uint8Array) => 
 /** The used part of `node:zlib`. */
 type Zlib = Readonly<Record<string, Unpack | undefined>>;
 
-type Load = (name: string) => unknown;
+/** The used part of `node:vm`. */
+interface Vm {
+  runInThisContext(code: "globalThis"): object;
+}
+
+interface Process {
+  getBuiltinModule(name: string): unknown;
+}
 
 /** Nodes close idle connections after 75 s. The client stops using them earlier, to avoid a race. */
 const AGENT = { keepAlive: true, timeout: 60_000, maxFreeSockets: 32 };
-const DISPATCHERS = [2, 1].map((version) => Symbol.for(`undici.globalDispatcher.${version}`));
 const utf8 = new TextEncoder();
 
 /** Returns a function that gives the direct way while the program has left `fetch` as Node.js made it. */
-export function directWay(): (() => Direct | undefined) | undefined {
-  const { process } = globalThis as { readonly process?: { readonly getBuiltinModule?: Load } };
-  if (!process?.getBuiltinModule) return undefined;
-  const direct = throughHttp((name) => process.getBuiltinModule?.(name));
-  let seen: { fetch: unknown; dispatcher: unknown; isUsual: boolean } | undefined;
+export function directWay(): () => Direct | undefined {
+  const direct = throughHttp();
+  let globals: object | undefined;
   return () => {
-    const globals = globalThis as Record<symbol, unknown>;
-    const dispatcher = DISPATCHERS.map((name) => globals[name]).find(Boolean);
-    const { fetch } = globalThis;
-    if (!seen || seen.fetch !== fetch || seen.dispatcher !== dispatcher) {
-      // Mocks, frameworks and other runtimes have their own `fetch`.
-      const isUsual = String(fetch).includes("internal/deps/undici") && isDefault(dispatcher);
-      seen = { fetch, dispatcher, isUsual };
-    }
-    return seen.isUsual ? direct : undefined;
+    if (!isFetchBuiltIn()) return undefined;
+    // Jest runs programs in a context with another global object than the one that `fetch` reads.
+    globals ??= (load("node:vm") as Vm).runInThisContext("globalThis");
+    return hasDefaultDispatcher(globals) ? direct : undefined;
   };
 }
 
-/** Programs give `fetch` a proxy or a certificate authority through its global dispatcher. */
-function isDefault(dispatcher: unknown): boolean {
-  if (dispatcher === undefined) return true;
-  const agent = Object(dispatcher) as Record<symbol, { readonly connect?: unknown } | undefined>;
-  const options = Object.getOwnPropertySymbols(agent).find((key) => key.description === "options");
-  return agent.constructor.name === "Agent" && options !== undefined && !agent[options]?.connect;
+function load(name: string): unknown {
+  const { process } = globalThis as unknown as { readonly process: Process };
+  return process.getBuiltinModule(name);
 }
 
-function throughHttp(load: Load): Direct {
+function throughHttp(): Direct {
   const schemes = new Map<string, { readonly http: Http; readonly agent: object }>();
   const schemeOf = (protocol: string) => {
     const http = load(`node:${protocol.slice(0, -1)}`) as Http;

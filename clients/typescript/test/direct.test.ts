@@ -2,11 +2,16 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { brotliCompressSync, deflateRawSync, deflateSync, gzipSync } from "node:zlib";
+import {
+  brotliCompressSync,
+  deflateRawSync,
+  deflateSync,
+  gzipSync,
+  zstdCompressSync,
+} from "node:zlib";
 import { Client, InvalidValue } from "starling-client";
 import { type Received, type ScriptedAnswer, Servers } from "./support/servers.ts";
 
-const DISPATCHER = Symbol.for("undici.globalDispatcher.1");
 const patient = { timeout: "2m", log: {} } as const;
 
 interface Scene {
@@ -50,16 +55,8 @@ test("calls reuse their connections, and open at most 32", () =>
     assert.ok(!requests.some(usedFetch));
   }));
 
-test("a replaced fetch or dispatcher gets the requests", (context) =>
-  serving(one, async ({ db, url, requests }) => {
-    await (await fetch(url)).text();
-    const globals = globalThis as Record<symbol, object>;
-    const usual = globals[DISPATCHER] as object;
-    const Agent = usual.constructor as new (options: object) => object;
-    globals[DISPATCHER] = new Agent({ connect: { timeout: 60_000 } });
-    await db.json("b").get("a");
-    globals[DISPATCHER] = usual;
-    assert.ok(usedFetch(requests.at(-1)));
+test("a replaced fetch gets the requests", (context) =>
+  serving(one, async ({ db }) => {
     context.mock.method(globalThis, "fetch", async () => Response.json(2));
     assert.equal(await db.json("b").value("a"), 2);
   }));
@@ -86,6 +83,7 @@ for (const [coding, body] of [
   ["deflate", deflateSync(TEA)],
   ["deflate", deflateRawSync(TEA)],
   ["br", brotliCompressSync(TEA)],
+  ["zstd", zstdCompressSync(TEA)],
   ["gzip, br", brotliCompressSync(gzipSync(TEA))],
   ["unknown", TEA],
 ] as const) {
@@ -97,13 +95,15 @@ for (const [coding, body] of [
     }));
 }
 
-test("a damaged value is invalid, and no failure of its node", () =>
-  serving(packedAs("gzip", TEA), async ({ db, url, requests }) => {
-    for (const client of [db, new Client(url, { ...patient, fetch: (...all) => fetch(...all) })]) {
-      await assert.rejects(client.text("b").get("a"), InvalidValue);
-    }
-    assert.equal(requests.length, 2);
-  }));
+for (const coding of ["gzip", "br", "zstd"]) {
+  test(`a damaged value with the encoding ${coding} is invalid, and no failure of its node`, () =>
+    serving(packedAs(coding, Buffer.from("not packed at all")), async ({ db, url, requests }) => {
+      for (const client of [db, new Client(url, { ...patient, fetch })]) {
+        await assert.rejects(client.text("b").get("a"), InvalidValue);
+      }
+      assert.equal(requests.length, 2);
+    }));
+}
 
 test("an update does not store bytes that may still be compressed", () =>
   serving(packedAs("lz4", TEA), async ({ db, requests }) => {

@@ -66,6 +66,18 @@ test("Jest runs the client and the stores in a CommonJS project, without configu
       expect(await db.json("jest").value("a")).toEqual({ list: [1, 2] });
       expect(await new KeyvStore(db).set("jest", { a: 1 })).toBe(true);
       await new Promise((done) => new SessionStore(db).get("none", done));
+    }, 60_000);
+    test("uses the proxy of fetch", async () => {
+      const http = require("node:http");
+      const proxy = http.createServer((_, response) => response.end("proxy"));
+      await new Promise((done) => proxy.listen(0, "127.0.0.1", done));
+      const restore = http.setGlobalProxyFromEnv({ HTTP_PROXY: "http://127.0.0.1:" + proxy.address().port });
+      try {
+        expect(await new Client(process.env.NODES, { timeout: "30s" }).text("jest").value("c")).toBe("proxy");
+      } finally {
+        restore();
+        proxy.close();
+      }
     }, 60_000);`;
   await writeFile("commonjs/example.test.js", program);
   await run("../node_modules/.bin/jest", [], { cwd: "commonjs" });

@@ -1,34 +1,24 @@
 "use strict";
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.directWay = directWay;
+const dispatcher_js_1 = require("./dispatcher.js");
 const AGENT = { keepAlive: true, timeout: 60_000, maxFreeSockets: 32 };
-const DISPATCHERS = [2, 1].map((version) => Symbol.for(`undici.globalDispatcher.${version}`));
 const utf8 = new TextEncoder();
 function directWay() {
-    const { process } = globalThis;
-    if (!process?.getBuiltinModule)
-        return undefined;
-    const direct = throughHttp((name) => process.getBuiltinModule?.(name));
-    let seen;
+    const direct = throughHttp();
+    let globals;
     return () => {
-        const globals = globalThis;
-        const dispatcher = DISPATCHERS.map((name) => globals[name]).find(Boolean);
-        const { fetch } = globalThis;
-        if (!seen || seen.fetch !== fetch || seen.dispatcher !== dispatcher) {
-            const isUsual = String(fetch).includes("internal/deps/undici") && isDefault(dispatcher);
-            seen = { fetch, dispatcher, isUsual };
-        }
-        return seen.isUsual ? direct : undefined;
+        if (!(0, dispatcher_js_1.isFetchBuiltIn)())
+            return undefined;
+        globals ??= load("node:vm").runInThisContext("globalThis");
+        return (0, dispatcher_js_1.hasDefaultDispatcher)(globals) ? direct : undefined;
     };
 }
-function isDefault(dispatcher) {
-    if (dispatcher === undefined)
-        return true;
-    const agent = Object(dispatcher);
-    const options = Object.getOwnPropertySymbols(agent).find((key) => key.description === "options");
-    return agent.constructor.name === "Agent" && options !== undefined && !agent[options]?.connect;
+function load(name) {
+    const { process } = globalThis;
+    return process.getBuiltinModule(name);
 }
-function throughHttp(load) {
+function throughHttp() {
     const schemes = new Map();
     const schemeOf = (protocol) => {
         const http = load(`node:${protocol.slice(0, -1)}`);
