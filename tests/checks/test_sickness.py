@@ -30,9 +30,7 @@ def is_stopped(process: Process) -> bool:
 
 
 class SickNodes(unittest.IsolatedAsyncioTestCase):
-    async def asyncSetUp(self) -> None:
-        # Otherwise each wait for a process would log a warning.
-        asyncio.get_running_loop().set_debug(False)
+    def setUp(self) -> None:
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory(" with spaces")))
         self.node = self.folder / "node-1"
         self.node.mkdir()
@@ -41,6 +39,10 @@ class SickNodes(unittest.IsolatedAsyncioTestCase):
         self.variables = os.environ | disks.Disk(self.node).variables(library)
         self.sicknesses = Sicknesses(self.folder)
         self.addAsyncCleanup(self.sicknesses.end_all)
+
+    async def asyncSetUp(self) -> None:
+        # Otherwise each wait for a process would log a warning.
+        asyncio.get_running_loop().set_debug(False)
 
     def start(self, statement: str) -> Process:
         """Returns when the program has reached the statement."""
