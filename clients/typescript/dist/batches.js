@@ -1,21 +1,17 @@
 // Operations on many keys in one request.
-import { checkKey, keyBytes, keyText } from "./keys.js";
+import { checkKey, key64, keyText } from "./keys.js";
 import { parseJson } from "./seen.js";
-import { toBase64Url } from "./values/base64.js";
 const MOST_OPERATIONS = 1_000;
 const MOST_BYTES = 16 * 1024 * 1024;
 /** `{"operations":[` and `]}`. */
 const FRAME_BYTES = 17;
 const NOT_ASCII = /[^ -~]/;
-const LONE_SURROGATE = /\p{Surrogate}/u;
 const utf8 = new TextEncoder();
 /** Encodes an operation as JSON. `fields` are additional members, already encoded. */
 export function operation(method, bucket, key, fields = []) {
     checkKey(key);
     const text = keyText(key);
-    const name = LONE_SURROGATE.test(text)
-        ? `"key64":"${toBase64Url(keyBytes(key))}"`
-        : `"key":${JSON.stringify(text)}`;
+    const name = text.isWellFormed() ? `"key":${JSON.stringify(text)}` : `"key64":"${key64(key)}"`;
     const all = [`"method":"${method}"`, `"bucket":"${bucket}"`, name, ...fields];
     return { key: text, json: `{${all.join(",")}}` };
 }

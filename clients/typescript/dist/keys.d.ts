@@ -16,6 +16,8 @@ export declare function checkedText(key: Key): string;
 export declare function checkKey(key: Key): void;
 /** The path of a key. Uses base64url if URL normalization would change the key. */
 export declare function keyPath(bucket: string, key: Key): string;
+/** Encodes a key in base64url, without padding. */
+export declare function key64(key: Key): string;
 /** Encodes bytes for a path or a query parameter. */
 export declare function percentEncode(bytes: Uint8Array): string;
 /** How a message names a key. */

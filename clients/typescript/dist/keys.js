@@ -1,10 +1,8 @@
 // Keys are bytes. As text they are UTF-8, with a lone surrogate for each byte that is not (PEP 383), so that every
 // key that was listed can be passed back.
 import { shown } from "./options.js";
-import { toBase64Url } from "./values/base64.js";
 const BUCKET = /^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/;
 const MOST_BYTES = 2_048;
-const LONE_SURROGATE = /\p{Surrogate}/u;
 const PLAIN = /[A-Za-z0-9\-._~/]/;
 /** Most keys need no encoding. These are valid as they are, also in a path. */
 const SIMPLE = /^[\w:~-][\w.:~-]{0,255}(?:\/[\w:~-][\w.:~-]{0,255}){0,6}$/;
@@ -32,7 +30,7 @@ export function toBytes(key) {
     checkKind(key);
     if (typeof key !== "string")
         return key;
-    if (!LONE_SURROGATE.test(key))
+    if (key.isWellFormed())
         return utf8.encode(key);
     const bytes = [];
     for (const character of key) {
@@ -98,10 +96,13 @@ function decode(bytes) {
 export function keyPath(bucket, key) {
     if (isSimple(key))
         return `/v1/kv/${bucket}/${key.replaceAll(":", "%3A")}`;
-    const bytes = keyBytes(key);
-    const path = percentEncode(bytes);
+    const path = percentEncode(keyBytes(key));
     const isShortened = path.split("/").some((part) => part === "" || part === "." || part === "..");
-    return isShortened ? `/v1/kv64/${bucket}/${toBase64Url(bytes)}` : `/v1/kv/${bucket}/${path}`;
+    return isShortened ? `/v1/kv64/${bucket}/${key64(key)}` : `/v1/kv/${bucket}/${path}`;
+}
+/** Encodes a key in base64url, without padding. */
+export function key64(key) {
+    return keyBytes(key).toBase64({ alphabet: "base64url", omitPadding: true });
 }
 /** Encodes bytes for a path or a query parameter. */
 export function percentEncode(bytes) {

@@ -3,7 +3,6 @@ import { attributesIn } from "./attributes.js";
 import { describeForeign, isMissing } from "./core/answer.js";
 import { Refused } from "./errors.js";
 import { keyText } from "./keys.js";
-import { fromBase64 } from "./values/base64.js";
 const utf8 = new TextDecoder();
 /** Every platform unpacks these. */
 const USUAL_ENCODING = /^(|identity|(x-)?gzip|deflate|br)$/i;
@@ -81,7 +80,7 @@ export function fromListed(listed, key = keyOf(listed)) {
 }
 /** The key that a list names. */
 export function keyOf(listed) {
-    return listed.key ?? keyText(fromBase64(listed.key64 ?? ""));
+    return (listed.key ?? keyText(Uint8Array.fromBase64(listed.key64 ?? "", { alphabet: "base64url" })));
 }
 /** Parses a JSON body. A web server may have responded with 200 and an HTML page instead. */
 export function parseJson(answer) {
@@ -96,7 +95,7 @@ export function parseJson(answer) {
 function contentsOf(versions) {
     const live = versions.filter(({ deleted, value }) => !deleted && value !== null);
     const values = live.map((version) => ({
-        bytes: fromBase64(version.value ?? ""),
+        bytes: Uint8Array.fromBase64(version.value ?? ""),
         contentEncoding: version.content_encoding,
     }));
     if (live.length === 0)

@@ -48,7 +48,7 @@ export class SharedConnections {
     async lockOne(host, numbers, signal) {
         const unused = this.unused.get(host) ?? new Set(NUMBERS);
         this.unused.set(host, unused);
-        const first = [...unused].find((number) => numbers.includes(number)) ?? 1;
+        const first = unused.values().find((number) => numbers.includes(number)) ?? 1;
         unused.delete(first);
         // Try a single lock first, which is much faster than requesting all.
         return ((await this.lock(host, first, { ifAvailable: true })) ?? this.lockAny(host, numbers, signal));

@@ -17,10 +17,7 @@ export function realWorld(fetch) {
         },
         random: Math.random,
         // `crypto.randomUUID` is missing on pages that came over plain HTTP.
-        id() {
-            const bytes = crypto.getRandomValues(new Uint8Array(ID_BYTES));
-            return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
-        },
+        id: () => crypto.getRandomValues(new Uint8Array(ID_BYTES)).toHex(),
     };
 }
 /** Whether the runtime reports a Node.js version, as Bun, Deno and Electron's pages also do. */

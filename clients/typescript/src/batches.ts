@@ -1,16 +1,14 @@
 // Operations on many keys in one request.
 
 import type { Answer } from "./core/answer.js";
-import { checkKey, type Key, keyBytes, keyText } from "./keys.js";
+import { checkKey, type Key, key64, keyText } from "./keys.js";
 import { type Listed, parseJson } from "./seen.js";
-import { toBase64Url } from "./values/base64.js";
 
 const MOST_OPERATIONS = 1_000;
 const MOST_BYTES = 16 * 1024 * 1024;
 /** `{"operations":[` and `]}`. */
 const FRAME_BYTES = 17;
 const NOT_ASCII = /[^ -~]/;
-const LONE_SURROGATE = /\p{Surrogate}/u;
 const utf8 = new TextEncoder();
 
 /** An operation on one key. */
@@ -48,9 +46,7 @@ export function operation(
 ): Operation {
   checkKey(key);
   const text = keyText(key);
-  const name = LONE_SURROGATE.test(text)
-    ? `"key64":"${toBase64Url(keyBytes(key))}"`
-    : `"key":${JSON.stringify(text)}`;
+  const name = text.isWellFormed() ? `"key":${JSON.stringify(text)}` : `"key64":"${key64(key)}"`;
   const all = [`"method":"${method}"`, `"bucket":"${bucket}"`, name, ...fields];
   return { key: text, json: `{${all.join(",")}}` };
 }

@@ -2,14 +2,12 @@
 // key that was listed can be passed back.
 
 import { shown } from "./options.js";
-import { toBase64Url } from "./values/base64.js";
 
 /** A text, or any bytes. */
 export type Key = string | Uint8Array;
 
 const BUCKET = /^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/;
 const MOST_BYTES = 2_048;
-const LONE_SURROGATE = /\p{Surrogate}/u;
 const PLAIN = /[A-Za-z0-9\-._~/]/;
 /** Most keys need no encoding. These are valid as they are, also in a path. */
 const SIMPLE = /^[\w:~-][\w.:~-]{0,255}(?:\/[\w:~-][\w.:~-]{0,255}){0,6}$/;
@@ -41,7 +39,7 @@ export function keyBytes(key: Key): Uint8Array {
 export function toBytes(key: Key): Uint8Array {
   checkKind(key);
   if (typeof key !== "string") return key;
-  if (!LONE_SURROGATE.test(key)) return utf8.encode(key);
+  if (key.isWellFormed()) return utf8.encode(key);
   const bytes: number[] = [];
   for (const character of key) {
     const code = character.codePointAt(0) ?? 0;
@@ -106,10 +104,14 @@ function decode(bytes: Uint8Array): string | undefined {
 /** The path of a key. Uses base64url if URL normalization would change the key. */
 export function keyPath(bucket: string, key: Key): string {
   if (isSimple(key)) return `/v1/kv/${bucket}/${key.replaceAll(":", "%3A")}`;
-  const bytes = keyBytes(key);
-  const path = percentEncode(bytes);
+  const path = percentEncode(keyBytes(key));
   const isShortened = path.split("/").some((part) => part === "" || part === "." || part === "..");
-  return isShortened ? `/v1/kv64/${bucket}/${toBase64Url(bytes)}` : `/v1/kv/${bucket}/${path}`;
+  return isShortened ? `/v1/kv64/${bucket}/${key64(key)}` : `/v1/kv/${bucket}/${path}`;
+}
+
+/** Encodes a key in base64url, without padding. */
+export function key64(key: Key): string {
+  return keyBytes(key).toBase64({ alphabet: "base64url", omitPadding: true });
 }
 
 /** Encodes bytes for a path or a query parameter. */

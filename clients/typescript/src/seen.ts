@@ -4,7 +4,6 @@ import { type Attributes, attributesIn } from "./attributes.js";
 import { type Answer, describeForeign, isMissing } from "./core/answer.js";
 import { Refused } from "./errors.js";
 import { keyText } from "./keys.js";
-import { fromBase64 } from "./values/base64.js";
 
 const utf8 = new TextDecoder();
 /** Every platform unpacks these. */
@@ -143,7 +142,9 @@ export function fromListed(listed: Listed, key = keyOf(listed)): Seen {
 
 /** The key that a list names. */
 export function keyOf(listed: Listed): string {
-  return listed.key ?? keyText(fromBase64(listed.key64 ?? ""));
+  return (
+    listed.key ?? keyText(Uint8Array.fromBase64(listed.key64 ?? "", { alphabet: "base64url" }))
+  );
 }
 
 /** Parses a JSON body. A web server may have responded with 200 and an HTML page instead. */
@@ -161,7 +162,7 @@ function contentsOf(
 ): Pick<Seen, "values" | "attributes" | "modified"> {
   const live = versions.filter(({ deleted, value }) => !deleted && value !== null);
   const values = live.map((version) => ({
-    bytes: fromBase64(version.value ?? ""),
+    bytes: Uint8Array.fromBase64(version.value ?? ""),
     contentEncoding: version.content_encoding,
   }));
   if (live.length === 0) return { values };

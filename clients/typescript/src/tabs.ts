@@ -57,7 +57,7 @@ export class SharedConnections {
   ): Promise<() => void> {
     const unused = this.unused.get(host) ?? new Set(NUMBERS);
     this.unused.set(host, unused);
-    const first = [...unused].find((number) => numbers.includes(number)) ?? 1;
+    const first = unused.values().find((number) => numbers.includes(number)) ?? 1;
     unused.delete(first);
     // Try a single lock first, which is much faster than requesting all.
     return (

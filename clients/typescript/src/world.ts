@@ -78,10 +78,7 @@ export function realWorld(fetch: Fetch | undefined): World {
     },
     random: Math.random,
     // `crypto.randomUUID` is missing on pages that came over plain HTTP.
-    id() {
-      const bytes = crypto.getRandomValues(new Uint8Array(ID_BYTES));
-      return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
-    },
+    id: () => crypto.getRandomValues(new Uint8Array(ID_BYTES)).toHex(),
   };
 }
 

@@ -3,14 +3,14 @@ import { MaybeWritten, Refused, SomeFailed, Unavailable } from "../errors.js";
 /** Whether a call has failed because too few nodes responded in time. */
 export function isUnreachable(error) {
     if (error instanceof SomeFailed) {
-        return error.done.length === 0 && [...error.errors.values()].every(isUnreachable);
+        return error.done.length === 0 && error.errors.values().every(isUnreachable);
     }
     return (error instanceof Unavailable || (error instanceof MaybeWritten && !retryFailedCondition(error)));
 }
 /** Whether all failures of a call come from nodes that are down. Some of its keys may be done. */
 export function isOutage(error) {
     if (error instanceof SomeFailed)
-        return [...error.errors.values()].every(isUnreachable);
+        return error.errors.values().every(isUnreachable);
     return isUnreachable(error);
 }
 /** Whether a response was lost, and the retry then failed its condition or found no value. */
@@ -20,7 +20,7 @@ export function retryFailedCondition(error) {
 /** Whether the cluster accepts only declared buckets, and this one is not. */
 export function isUndeclared(error) {
     if (error instanceof SomeFailed)
-        return [...error.errors.values()].some(isUndeclared);
+        return error.errors.values().some(isUndeclared);
     return error instanceof Refused && error.code === "bucket-undeclared";
 }
 /** Whether a value is larger than the nodes accept. */

@@ -7,19 +7,15 @@ exports.bodyOf = bodyOf;
 exports.resultsOf = resultsOf;
 const keys_js_1 = require("./keys.js");
 const seen_js_1 = require("./seen.js");
-const base64_js_1 = require("./values/base64.js");
 const MOST_OPERATIONS = 1_000;
 const MOST_BYTES = 16 * 1024 * 1024;
 const FRAME_BYTES = 17;
 const NOT_ASCII = /[^ -~]/;
-const LONE_SURROGATE = /\p{Surrogate}/u;
 const utf8 = new TextEncoder();
 function operation(method, bucket, key, fields = []) {
     (0, keys_js_1.checkKey)(key);
     const text = (0, keys_js_1.keyText)(key);
-    const name = LONE_SURROGATE.test(text)
-        ? `"key64":"${(0, base64_js_1.toBase64Url)((0, keys_js_1.keyBytes)(key))}"`
-        : `"key":${JSON.stringify(text)}`;
+    const name = text.isWellFormed() ? `"key":${JSON.stringify(text)}` : `"key64":"${(0, keys_js_1.key64)(key)}"`;
     const all = [`"method":"${method}"`, `"bucket":"${bucket}"`, name, ...fields];
     return { key: text, json: `{${all.join(",")}}` };
 }

@@ -8,13 +8,12 @@ exports.keyText = keyText;
 exports.checkedText = checkedText;
 exports.checkKey = checkKey;
 exports.keyPath = keyPath;
+exports.key64 = key64;
 exports.percentEncode = percentEncode;
 exports.nameOf = nameOf;
 const options_js_1 = require("./options.js");
-const base64_js_1 = require("./values/base64.js");
 const BUCKET = /^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/;
 const MOST_BYTES = 2_048;
-const LONE_SURROGATE = /\p{Surrogate}/u;
 const PLAIN = /[A-Za-z0-9\-._~/]/;
 const SIMPLE = /^[\w:~-][\w.:~-]{0,255}(?:\/[\w:~-][\w.:~-]{0,255}){0,6}$/;
 const utf8 = new TextEncoder();
@@ -37,7 +36,7 @@ function toBytes(key) {
     checkKind(key);
     if (typeof key !== "string")
         return key;
-    if (!LONE_SURROGATE.test(key))
+    if (key.isWellFormed())
         return utf8.encode(key);
     const bytes = [];
     for (const character of key) {
@@ -99,10 +98,12 @@ function decode(bytes) {
 function keyPath(bucket, key) {
     if (isSimple(key))
         return `/v1/kv/${bucket}/${key.replaceAll(":", "%3A")}`;
-    const bytes = keyBytes(key);
-    const path = percentEncode(bytes);
+    const path = percentEncode(keyBytes(key));
     const isShortened = path.split("/").some((part) => part === "" || part === "." || part === "..");
-    return isShortened ? `/v1/kv64/${bucket}/${(0, base64_js_1.toBase64Url)(bytes)}` : `/v1/kv/${bucket}/${path}`;
+    return isShortened ? `/v1/kv64/${bucket}/${key64(key)}` : `/v1/kv/${bucket}/${path}`;
+}
+function key64(key) {
+    return keyBytes(key).toBase64({ alphabet: "base64url", omitPadding: true });
 }
 function percentEncode(bytes) {
     let text = "";

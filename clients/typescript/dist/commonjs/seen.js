@@ -9,7 +9,6 @@ const attributes_js_1 = require("./attributes.js");
 const answer_js_1 = require("./core/answer.js");
 const errors_js_1 = require("./errors.js");
 const keys_js_1 = require("./keys.js");
-const base64_js_1 = require("./values/base64.js");
 const utf8 = new TextDecoder();
 const USUAL_ENCODING = /^(|identity|(x-)?gzip|deflate|br)$/i;
 function nothing(key, staleness) {
@@ -82,7 +81,7 @@ function fromListed(listed, key = keyOf(listed)) {
     };
 }
 function keyOf(listed) {
-    return listed.key ?? (0, keys_js_1.keyText)((0, base64_js_1.fromBase64)(listed.key64 ?? ""));
+    return (listed.key ?? (0, keys_js_1.keyText)(Uint8Array.fromBase64(listed.key64 ?? "", { alphabet: "base64url" })));
 }
 function parseJson(answer) {
     try {
@@ -96,7 +95,7 @@ function parseJson(answer) {
 function contentsOf(versions) {
     const live = versions.filter(({ deleted, value }) => !deleted && value !== null);
     const values = live.map((version) => ({
-        bytes: (0, base64_js_1.fromBase64)(version.value ?? ""),
+        bytes: Uint8Array.fromBase64(version.value ?? ""),
         contentEncoding: version.content_encoding,
     }));
     if (live.length === 0)

@@ -41,7 +41,7 @@ class SharedConnections {
     async lockOne(host, numbers, signal) {
         const unused = this.unused.get(host) ?? new Set(NUMBERS);
         this.unused.set(host, unused);
-        const first = [...unused].find((number) => numbers.includes(number)) ?? 1;
+        const first = unused.values().find((number) => numbers.includes(number)) ?? 1;
         unused.delete(first);
         return ((await this.lock(host, first, { ifAvailable: true })) ?? this.lockAny(host, numbers, signal));
     }

@@ -19,10 +19,7 @@ function realWorld(fetch) {
             return () => clearTimeout(timer);
         },
         random: Math.random,
-        id() {
-            const bytes = crypto.getRandomValues(new Uint8Array(ID_BYTES));
-            return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
-        },
+        id: () => crypto.getRandomValues(new Uint8Array(ID_BYTES)).toHex(),
     };
 }
 function isNode() {

@@ -1,7 +1,5 @@
 // The value formats of buckets.
-import { toBase64 } from "./base64.js";
 import { readJson, writeJson } from "./json.js";
-const LONE_SURROGATE = /\p{Surrogate}/u;
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 function decodeText(bytes) {
     try {
@@ -38,7 +36,7 @@ export const text = {
         if (typeof value !== "string") {
             throw new TypeError(`a value of a text bucket is a string, not ${describe(value)}`);
         }
-        if (LONE_SURROGATE.test(value))
+        if (!value.isWellFormed())
             throw new TypeError("the text has half of a character in it");
         return value;
     },
@@ -56,7 +54,7 @@ export const bytes = {
         return new Uint8Array(value);
     },
     decode: (stored) => stored,
-    field: (encoded) => `"value":"${toBase64(encoded)}"`,
+    field: (encoded) => `"value":"${encoded.toBase64()}"`,
 };
 /** The bytes of a value as it is stored. */
 export function bytesOf(encoded) {

@@ -5,7 +5,7 @@ import { MaybeWritten, Refused, SomeFailed, Unavailable } from "../errors.js";
 /** Whether a call has failed because too few nodes responded in time. */
 export function isUnreachable(error: unknown): error is Error {
   if (error instanceof SomeFailed) {
-    return error.done.length === 0 && [...error.errors.values()].every(isUnreachable);
+    return error.done.length === 0 && error.errors.values().every(isUnreachable);
   }
   return (
     error instanceof Unavailable || (error instanceof MaybeWritten && !retryFailedCondition(error))
@@ -14,7 +14,7 @@ export function isUnreachable(error: unknown): error is Error {
 
 /** Whether all failures of a call come from nodes that are down. Some of its keys may be done. */
 export function isOutage(error: unknown): error is Error {
-  if (error instanceof SomeFailed) return [...error.errors.values()].every(isUnreachable);
+  if (error instanceof SomeFailed) return error.errors.values().every(isUnreachable);
   return isUnreachable(error);
 }
 
@@ -25,7 +25,7 @@ export function retryFailedCondition(error: unknown): boolean {
 
 /** Whether the cluster accepts only declared buckets, and this one is not. */
 export function isUndeclared(error: unknown): boolean {
-  if (error instanceof SomeFailed) return [...error.errors.values()].some(isUndeclared);
+  if (error instanceof SomeFailed) return error.errors.values().some(isUndeclared);
   return error instanceof Refused && error.code === "bucket-undeclared";
 }
 

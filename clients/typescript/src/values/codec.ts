@@ -1,6 +1,5 @@
 // The value formats of buckets.
 
-import { toBase64 } from "./base64.js";
 import { readJson, writeJson } from "./json.js";
 
 /** A value as a request sends it. */
@@ -17,7 +16,6 @@ export interface Codec<T> {
   field(encoded: Encoded): string;
 }
 
-const LONE_SURROGATE = /\p{Surrogate}/u;
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 function decodeText(bytes: Uint8Array): string {
@@ -63,7 +61,7 @@ export const text: Codec<string> = {
     if (typeof value !== "string") {
       throw new TypeError(`a value of a text bucket is a string, not ${describe(value)}`);
     }
-    if (LONE_SURROGATE.test(value)) throw new TypeError("the text has half of a character in it");
+    if (!value.isWellFormed()) throw new TypeError("the text has half of a character in it");
     return value;
   },
   decode: decodeText,
@@ -81,7 +79,7 @@ export const bytes: Codec<Uint8Array> = {
     return new Uint8Array(value);
   },
   decode: (stored) => stored,
-  field: (encoded) => `"value":"${toBase64(encoded as Uint8Array)}"`,
+  field: (encoded) => `"value":"${(encoded as Uint8Array).toBase64()}"`,
 };
 
 /** The bytes of a value as it is stored. */

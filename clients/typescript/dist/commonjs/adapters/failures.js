@@ -8,13 +8,13 @@ exports.isTooLarge = isTooLarge;
 const errors_js_1 = require("../errors.js");
 function isUnreachable(error) {
     if (error instanceof errors_js_1.SomeFailed) {
-        return error.done.length === 0 && [...error.errors.values()].every(isUnreachable);
+        return error.done.length === 0 && error.errors.values().every(isUnreachable);
     }
     return (error instanceof errors_js_1.Unavailable || (error instanceof errors_js_1.MaybeWritten && !retryFailedCondition(error)));
 }
 function isOutage(error) {
     if (error instanceof errors_js_1.SomeFailed)
-        return [...error.errors.values()].every(isUnreachable);
+        return error.errors.values().every(isUnreachable);
     return isUnreachable(error);
 }
 function retryFailedCondition(error) {
@@ -22,7 +22,7 @@ function retryFailedCondition(error) {
 }
 function isUndeclared(error) {
     if (error instanceof errors_js_1.SomeFailed)
-        return [...error.errors.values()].some(isUndeclared);
+        return error.errors.values().some(isUndeclared);
     return error instanceof errors_js_1.Refused && error.code === "bucket-undeclared";
 }
 function isTooLarge(error) {

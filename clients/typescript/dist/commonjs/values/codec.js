@@ -5,9 +5,7 @@ exports.json = json;
 exports.bytesOf = bytesOf;
 exports.isSame = isSame;
 exports.messageOf = messageOf;
-const base64_js_1 = require("./base64.js");
 const json_js_1 = require("./json.js");
-const LONE_SURROGATE = /\p{Surrogate}/u;
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 function decodeText(bytes) {
     try {
@@ -42,7 +40,7 @@ exports.text = {
         if (typeof value !== "string") {
             throw new TypeError(`a value of a text bucket is a string, not ${describe(value)}`);
         }
-        if (LONE_SURROGATE.test(value))
+        if (!value.isWellFormed())
             throw new TypeError("the text has half of a character in it");
         return value;
     },
@@ -58,7 +56,7 @@ exports.bytes = {
         return new Uint8Array(value);
     },
     decode: (stored) => stored,
-    field: (encoded) => `"value":"${(0, base64_js_1.toBase64)(encoded)}"`,
+    field: (encoded) => `"value":"${encoded.toBase64()}"`,
 };
 function bytesOf(encoded) {
     return typeof encoded === "string" ? new TextEncoder().encode(encoded) : encoded;
