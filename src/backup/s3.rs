@@ -20,7 +20,7 @@ use starling_admin::note;
 use starling_admin::progress::Progress;
 
 /// For how long a request is repeated. It is less than the 15 minutes for which a node keeps an unread checkpoint.
-const LONGEST_TROUBLE: Duration = Duration::from_secs(10 * 60);
+const LONGEST_TROUBLE: Duration = Duration::from_mins(10);
 
 /// The first and the longest pause before a request is repeated.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));

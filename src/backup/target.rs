@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::DirBuilder;
 use std::io::ErrorKind;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use object_store::path::{Path as ObjectPath, PathPart};
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
+use walkdir::os::unix::MetadataExt as _;
 use walkdir::{DirEntry, WalkDir};
 
 use super::catalog::is_litter;

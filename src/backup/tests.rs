@@ -147,9 +147,9 @@ async fn transient_failures_are_retried_for_ten_minutes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_request_that_hangs_is_given_up() {
-    let never = ThrottleConfig { wait_put_per_call: Duration::from_secs(86_400), ..<_>::default() };
+    let never = ThrottleConfig { wait_put_per_call: Duration::from_hours(24), ..<_>::default() };
     let (target, began) =
         (target_on(Arc::new(ThrottledStore::new(InMemory::new(), never))), Instant::now());
     let failed = target.put(&plan_path("1"), Bytes::new()).await.expect_err("it hangs");
-    assert!(failed.is::<Hanging>() && began.elapsed() < Duration::from_secs(20 * 60), "{failed:#}");
+    assert!(failed.is::<Hanging>() && began.elapsed() < Duration::from_mins(20), "{failed:#}");
 }

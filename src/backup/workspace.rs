@@ -31,7 +31,7 @@ const BEGUN: &str = "begun";
 const MOMENTS: &str = "buckets";
 
 /// A restore counts as abandoned after a pause of this length.
-const LONGEST_BREAK: Duration = Duration::from_secs(24 * 3_600);
+const LONGEST_BREAK: Duration = Duration::from_hours(24);
 
 /// How many files are fetched at once.
 const AT_ONCE: usize = 4;

@@ -49,7 +49,7 @@ pub(super) fn wrong_arguments(error: &clap::Error) -> ExitCode {
 
 /// Clap's message in one line, without the last of its paragraphs, which points to `--help`.
 fn without_breaks(message: &str) -> String {
-    let message = message.strip_prefix("error: ").unwrap_or(message);
+    let message = message.trim_prefix("error: ");
     let paragraphs = message.split("\n\n").filter(|paragraph| !paragraph.contains("'--help'"));
     let lines =
         paragraphs.map(|paragraph| paragraph.split_whitespace().collect::<Vec<_>>().join(" "));

@@ -45,7 +45,7 @@ fn text(bytes: &[u8]) -> Result<&str, Problem> {
         return Err(Problem::Encoding("text in UTF-16"));
     }
     let text = std::str::from_utf8(bytes).map_err(|_| Problem::Encoding("not text in UTF-8"))?;
-    Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
+    Ok(text.trim_prefix('\u{feff}'))
 }
 
 struct File<'a> {

@@ -167,10 +167,10 @@ fn read(mut root: Section<'_>) -> Settings {
         idle_timeout: root.take_or("idle_timeout", LEAST_IDLE),
         shutdown_delay: root.take_or("shutdown_delay", DurationOrZero(Duration::ZERO)).0,
         shutdown_keeps_quorum: root.take_or("shutdown_keeps_quorum", false),
-        gc_grace: root.take_or("gc_grace", Duration::from_secs(3_600)),
+        gc_grace: root.take_or("gc_grace", Duration::from_hours(1)),
         clock_shift_file: root.take("clock_shift_file"),
         allow_short_gc_grace: root.take_or("allow_short_gc_grace", false),
-        upgrade_hold: root.take_or("upgrade_hold", Duration::from_secs(24 * 3_600)),
+        upgrade_hold: root.take_or("upgrade_hold", Duration::from_hours(24)),
         hints: hints(root.take_section("hints")),
         repair: repair(root.take_section("repair")),
         streaming: streaming(root.take_section("streaming")),
@@ -219,7 +219,7 @@ fn cors_origins(mut section: Section<'_>) -> Vec<WebOrigin> {
 fn hints(mut section: Section<'_>) -> HintSettings {
     let hints = HintSettings {
         max_bytes: section.take_or("max_bytes", Size(1_024 * MIB)).0,
-        max_age: section.take_or("max_age", Duration::from_secs(3 * 3_600)),
+        max_age: section.take_or("max_age", Duration::from_hours(3)),
         max_bytes_per_second: section.take_or("max_bytes_per_second", Size(64 * MIB)).0,
     };
     section.finish();
@@ -230,7 +230,7 @@ fn repair(mut section: Section<'_>) -> RepairSettings {
     let repair = RepairSettings {
         interval: section.take_or("interval", Duration::from_secs(60)),
         max_bytes_per_second: section.take_or("max_bytes_per_second", Size(64 * MIB)).0,
-        scrub_interval: section.take_or("scrub_interval", Duration::from_secs(7 * 24 * 3_600)),
+        scrub_interval: section.take_or("scrub_interval", Duration::from_hours(7 * 24)),
     };
     section.finish();
     repair

@@ -114,7 +114,7 @@ impl Corpus {
             1 => (number as u32).to_be_bytes().to_vec(),
             2 => number.to_be_bytes().to_vec(),
             3 => number.to_string().into_bytes(),
-            _ => postcard::to_stdvec(&number).expect("a number always encodes"),
+            _ => postcard::to_vec(&number).expect("a number always encodes"),
         }
     }
 

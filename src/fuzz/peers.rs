@@ -240,7 +240,7 @@ fn states() -> Vec<Vec<u8>> {
 }
 
 fn encoded<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("plain data always encodes")
+    postcard::to_vec(value).expect("plain data always encodes")
 }
 
 fn read_state(bytes: &[u8]) -> ParsedShape {

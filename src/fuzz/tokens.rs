@@ -87,7 +87,7 @@ pub(super) static TARGETS: [Target; 6] = [
 fn invitation() -> Vec<u8> {
     let (peers, nodes) = (vec!["node-1:7071"], vec!["https://node-1:7070"]);
     let fields = (7_u64, "node-4", peers, nodes, vec![[1_u8; 32]], [7_u8; 32]);
-    postcard::to_stdvec(&fields).expect("plain data always encodes")
+    postcard::to_vec(&fields).expect("plain data always encodes")
 }
 
 fn read_authorization(bytes: &[u8]) -> ParsedShape {

@@ -19,9 +19,9 @@ pub fn could_run_if_split(cell: &str) -> bool {
 /// Accepts the notations of all countries: `-1,234.5`, `-1 234,5`, `+1e-3`, `-5%`.
 fn is_signed_number(cell: &str) -> bool {
     let Some(number) = cell.strip_prefix(['+', '-']) else { return false };
-    let number = number.strip_suffix('%').unwrap_or(number);
+    let number = number.trim_suffix('%');
     let (digits, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
-    let exponent = exponent.strip_prefix(['+', '-']).unwrap_or(exponent);
+    let exponent = exponent.trim_prefix(['+', '-']);
     has_only_digits(digits, "., \u{a0}\u{202f}") && has_only_digits(exponent, "")
 }
 

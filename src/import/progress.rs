@@ -48,7 +48,7 @@ struct KeptProgress {
 }
 
 /// An import starts over after a pause of this length, because its keys may have been deleted since.
-const LONGEST_BREAK: Duration = Duration::from_secs(24 * 3_600);
+const LONGEST_BREAK: Duration = Duration::from_hours(24);
 
 /// Where an import writes to, and how its file is read.
 #[derive(Clone, Copy, Debug)]

@@ -262,7 +262,7 @@ impl Turns {
 
 fn take_one(left: &AtomicU64) -> bool {
     let less = |left: u64| left.checked_sub(1);
-    left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
+    left.try_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
 }
 
 /// One connection's operations.

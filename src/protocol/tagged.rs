@@ -22,7 +22,7 @@ impl Tagged {
     }
 
     pub fn set<T: Serialize>(&mut self, number: u32, value: &T) {
-        let bytes = postcard::to_stdvec(value).expect("plain data always encodes");
+        let bytes = postcard::to_vec(value).expect("plain data always encodes");
         self.0.insert(number, bytes.into());
     }
 
@@ -50,10 +50,10 @@ mod tests {
         let mut tagged = Tagged::default();
         tagged.set(7, &"later");
         tagged.set(1, &300_u64);
-        let bytes = postcard::to_stdvec(&tagged).expect("encodes");
+        let bytes = postcard::to_vec(&tagged).expect("encodes");
         let read: Tagged = postcard::from_bytes(&bytes).expect("decodes");
         assert_eq!(read.get::<u64>(1), Some(300));
         assert_eq!(read.get::<u64>(2), None);
-        assert_eq!(postcard::to_stdvec(&read).expect("encodes"), bytes);
+        assert_eq!(postcard::to_vec(&read).expect("encodes"), bytes);
     }
 }

@@ -62,7 +62,7 @@ pub(crate) fn is_of_a_store(name: &str) -> bool {
     ];
     let numbered = ["MANIFEST-", "OPTIONS-", "LOG.old."];
     let rest = numbered.iter().find_map(|begin| name.strip_prefix(begin));
-    let rest = rest.map(|rest| rest.strip_suffix(".dbtmp").unwrap_or(rest));
+    let rest = rest.map(|rest| rest.trim_suffix(".dbtmp"));
     let rest = rest.or_else(|| name.strip_suffix(".dbtmp"));
     own.contains(&name) || is_data(name) || is_prepared_file(name) || rest.is_some_and(is_number)
 }

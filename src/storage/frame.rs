@@ -5,7 +5,6 @@
 //! mistaken for a newer format.
 
 use bytes::Bytes;
-use postcard::ser_flavors::Size;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
@@ -33,11 +32,11 @@ pub enum FrameError {
 pub fn encode<T: Serialize>(version: u8, value: &T) -> Bytes {
     const HAS_FORM: &str = "persisted types have a length before they are written";
     // A buffer that grows would copy a large value again.
-    let length = postcard::serialize_with_flavor(value, Size::default()).expect(HAS_FORM);
+    let length = postcard::serialized_size(value).expect(HAS_FORM);
     let mut framed = Vec::with_capacity(1 + length + CHECKSUM_BYTES);
     framed.push(version);
-    // Unlike `to_extend`, `to_io` copies a large value in one piece.
-    let mut framed = postcard::to_io(value, framed).expect(HAS_FORM);
+    // Unlike `to_extend`, this copies a large value in one piece.
+    let mut framed = postcard::serialize_with_flavor(value, framed).expect(HAS_FORM);
     framed.extend_from_slice(&xxh3_64(&framed).to_be_bytes());
     framed.into()
 }
@@ -56,10 +55,7 @@ pub fn decode<T: DeserializeOwned>(framed: &[u8], newest_known: u8) -> Result<T,
     if found > newest_known {
         return Err(FrameError::Newer { found });
     }
-    match postcard::take_from_bytes(body) {
-        Ok((value, [])) => Ok(value),
-        _ => Err(FrameError::Malformed),
-    }
+    postcard::from_bytes_exact(body).map_err(|_| FrameError::Malformed)
 }
 
 #[cfg(test)]

@@ -12,11 +12,11 @@ use starling_types::NodeId;
 
 /// A short label value, stored inline. Callers must use a fixed set of values, to bound the number of series.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct ShortText(SmallVec<[u8; 24]>);
+pub(super) struct ShortText(SmallVec<u8, 24>);
 
 impl ShortText {
     pub(super) fn new(text: &str) -> Self {
-        Self(SmallVec::from_slice(text.as_bytes()))
+        Self(SmallVec::from(text.as_bytes()))
     }
 }
 

@@ -13,9 +13,9 @@ use starling_types::NodeId;
 /// small.
 #[derive(Debug, Default)]
 pub struct Timeline {
-    steps: Mutex<SmallVec<[StepTime; 6]>>,
+    steps: Mutex<SmallVec<StepTime, 6>>,
     /// The timelines of work that the request has shared with others.
-    shared: Mutex<SmallVec<[Arc<Self>; 1]>>,
+    shared: Mutex<SmallVec<Arc<Self>, 1>>,
 }
 
 /// The time that a request spent on one kind of step with one node.

@@ -187,7 +187,7 @@ pub fn certificates(source: &Source, pem: &[u8]) -> Result<Vec<CertificateDer<'s
 
 /// Strips the UTF-8 byte order mark that some editors write. The mark would hide the first certificate.
 pub(super) fn without_mark(pem: &[u8]) -> &[u8] {
-    pem.strip_prefix(b"\xef\xbb\xbf").unwrap_or(pem)
+    pem.trim_prefix(b"\xef\xbb\xbf")
 }
 
 /// Reads the subject of the first certificate in a file. Blocks.

@@ -59,7 +59,7 @@ pub struct Claim<'a> {
 
 impl Claim<'_> {
     fn to_bytes(&self) -> Vec<u8> {
-        postcard::to_stdvec(&(PURPOSE, self)).expect("plain data always encodes")
+        postcard::to_vec(&(PURPOSE, self)).expect("plain data always encodes")
     }
 
     /// Verifies the signature of this claim. `by` is the invitation's public key.
@@ -96,7 +96,7 @@ impl Invitation {
     }
 
     pub fn to_text(&self) -> String {
-        let bytes = postcard::to_stdvec(self).expect("plain data always encodes");
+        let bytes = postcard::to_vec(self).expect("plain data always encodes");
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 

@@ -173,7 +173,7 @@ impl FromStr for BucketPattern {
     type Err = BucketPatternError;
 
     fn from_str(text: &str) -> Result<Self, BucketPatternError> {
-        let name = text.strip_suffix(Self::REST).unwrap_or(text);
+        let name = text.trim_suffix(Self::REST);
         let is_good = text == "*" || Bucket::new(name).is_ok();
         if is_good { Ok(Self(text.into())) } else { Err(BucketPatternError(text.into())) }
     }

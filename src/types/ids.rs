@@ -208,12 +208,12 @@ mod tests {
         assert!(RequestId::parse("a.B_9-").is_ok());
         for bad in ["", "a b", "ä", &"x".repeat(129)] {
             assert_eq!(RequestId::parse(bad), Err(RequestIdError), "{bad:?}");
-            let sent = postcard::to_stdvec(bad).expect("encodes");
+            let sent = postcard::to_vec(bad).expect("encodes");
             assert!(postcard::from_bytes::<RequestId>(&sent).is_err(), "{bad:?}");
         }
         let made = RequestId::from_random(0xab);
         assert_eq!(made.as_str(), "000000000000000000000000000000ab");
-        let sent = postcard::to_stdvec(&made).expect("encodes");
+        let sent = postcard::to_vec(&made).expect("encodes");
         assert_eq!(postcard::from_bytes(&sent), Ok(made));
     }
 }

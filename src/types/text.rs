@@ -22,9 +22,8 @@ impl Hex {
     pub fn new(number: u128) -> Self {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
         let mut digits = [0; 32];
-        for (two, byte) in digits.chunks_exact_mut(2).zip(number.to_be_bytes()) {
-            two[0] = DIGITS[usize::from(byte >> 4)];
-            two[1] = DIGITS[usize::from(byte & 15)];
+        for (two, byte) in digits.as_chunks_mut().0.iter_mut().zip(number.to_be_bytes()) {
+            *two = [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]];
         }
         Self(digits)
     }

@@ -29,7 +29,7 @@ impl WebOrigin {
     /// [`WebOriginError`] for anything else, such as `null`, `*`, or a URL with a path or a user.
     pub fn new(text: &str) -> Result<Self, WebOriginError> {
         let (scheme, rest) = text.split_once("://").ok_or(WebOriginError)?;
-        let (host, port) = host_and_port(rest.strip_suffix('/').unwrap_or(rest))?;
+        let (host, port) = host_and_port(rest.trim_suffix('/'))?;
         if !is_scheme(scheme) || !is_host(host) {
             return Err(WebOriginError);
         }

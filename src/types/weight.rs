@@ -171,10 +171,10 @@ mod tests {
         assert_eq!(serde_json::from_str::<Weight>("0.3").expect("decodes"), weight);
         assert_eq!(serde_json::from_str::<Weight>("2").expect("decodes").thousandths(), 2_000);
         assert!(serde_json::from_str::<Weight>("-1").is_err());
-        let bytes = postcard::to_stdvec(&weight).expect("encodes");
-        assert_eq!(bytes, postcard::to_stdvec(&300_u32).expect("encodes"));
+        let bytes = postcard::to_vec(&weight).expect("encodes");
+        assert_eq!(bytes, postcard::to_vec(&300_u32).expect("encodes"));
         assert_eq!(postcard::from_bytes::<Weight>(&bytes).expect("decodes"), weight);
-        let too_big = postcard::to_stdvec(&1_000_001_u32).expect("encodes");
+        let too_big = postcard::to_vec(&1_000_001_u32).expect("encodes");
         assert!(postcard::from_bytes::<Weight>(&too_big).is_err());
     }
 

@@ -222,7 +222,7 @@ pub(crate) fn item_of(entry: &Value, prefix: &str) -> Item {
     let key = entry["key"].as_str().unwrap_or_default();
     let versions = entry["versions"].as_array().map_or(std::slice::from_ref(entry), Vec::as_slice);
     Item {
-        key: key.strip_prefix(prefix).unwrap_or(key).into(),
+        key: key.trim_prefix(prefix).into(),
         values: decode(versions),
         revision: entry["revision"].as_u64().unwrap_or(0),
         ..Item::default()

@@ -203,12 +203,12 @@ async fn no_stop_is_approved_while_another_node_lacks_a_file() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clean_up_of_all_logs_loses_no_write() {
     let mut cluster = filled(3).await;
-    for i in 0..3 {
-        let dir = cluster.nodes[i].data_dir();
+    for node in &cluster.nodes {
+        let dir = node.data_dir();
         for log in contents(&dir).keys().filter(|name| name_of(name).ends_with(".log")) {
             fs::remove_file(dir.join(log)).expect("removable");
         }
-        let is_saved = || async { cluster.nodes[i].log().contains("saved from memory") };
+        let is_saved = || async { node.log().contains("saved from memory") };
         eventually("the log is saved", PATIENCE, is_saved).await;
     }
     says(&cluster, 0, "/v1/cluster", "saved from memory").await;

@@ -16,7 +16,7 @@ const OVERDUE: Duration = Duration::from_millis(1_500);
 
 /// A server whose buckets take one request at a time, and that ends no transfer for a pause.
 async fn server() -> Server {
-    let body_timeout = Duration::from_secs(3_600);
+    let body_timeout = Duration::from_hours(1);
     let server = Server::with(HttpLimits { body_timeout, ..limits() }).await;
     let one = 1.try_into().ok();
     server.script.bucket_limits.lock().expect("no panic").set(Limit::RequestsAtOnce, one);

@@ -65,7 +65,7 @@ pub fn running(mix: Mix, addresses: &[SocketAddr], keys: (u64, u64)) -> Running 
         threads: NonZeroU32::MIN,
         pace: Pace::Closed,
         warm_up: Duration::ZERO,
-        length: Length::For(Duration::from_secs(3_600)),
+        length: Length::For(Duration::from_hours(1)),
         patience: Duration::from_secs(30),
         persistence: Duration::ZERO,
         seed: 1,

@@ -12,7 +12,7 @@ use crate::sending::deadline::Deadline;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer timeouts are capped to this, which is unlimited in practice.
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
+const LONGEST_TIMEOUT: Duration = Duration::from_hours(365 * 24);
 const STALENESS_MS: RangeInclusive<u128> = 1..=3_600_000;
 
 /// How many replicas have to answer.

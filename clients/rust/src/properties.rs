@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use crate::{Error, Ttl};
 
-const LONGEST_TTL: Duration = Duration::from_secs(3_650 * 86_400);
+const LONGEST_TTL: Duration = Duration::from_hours(3_650 * 24);
 
 /// Duration units, with their lengths in milliseconds. Units are matched by prefix, so `ms` must come before `m`.
 const UNITS: [(&str, f64); 5] = [("ms", 1.0), ("s", 1e3), ("m", 6e4), ("h", 3.6e6), ("d", 8.64e7)];

@@ -27,11 +27,11 @@ const STORE_EVERY: Duration = Duration::from_secs(5);
 const TRY_AGAIN: Duration = Duration::from_millis(500);
 
 /// How often an idle bucket stores its position if that has moved. An old position may lead to a reset.
-const POSITION_EVERY: Duration = Duration::from_secs(3_600);
+const POSITION_EVERY: Duration = Duration::from_hours(1);
 
 /// The longest times before the first round of upkeep, and between two rounds.
 const FIRST_UPKEEP: Duration = Duration::from_secs(30);
-const UPKEEP_EVERY: Duration = Duration::from_secs(3_600);
+const UPKEEP_EVERY: Duration = Duration::from_hours(1);
 
 /// Upkeep reads all files of the last run within this many rounds, and about this many in each round at least.
 const ROUNDS_OF_CHECK: usize = 24;

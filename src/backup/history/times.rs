@@ -45,7 +45,7 @@ impl FromStr for TimeArg {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        if let Ok(ago) = text.strip_suffix(" ago").unwrap_or(text).parse::<Ttl>() {
+        if let Ok(ago) = text.trim_suffix(" ago").parse::<Ttl>() {
             return Ok(Self::AgoMs(ago.ms()));
         }
         let text = text.to_lowercase();
@@ -58,7 +58,7 @@ impl FromStr for TimeArg {
             return since_1970(time.timestamp_millis()).map(Self::Absolute);
         }
         if let Ok((date, clock)) = NaiveDate::parse_and_remainder(&text, "%F") {
-            let clock = Clock::parse(clock.strip_prefix('t').unwrap_or(clock)).ok_or(FORMS)?;
+            let clock = Clock::parse(clock.trim_prefix('t')).ok_or(FORMS)?;
             return clock.ms_on(date).map(Self::Absolute);
         }
         let (days_ago, clock) = match text.split_once(' ') {
@@ -128,7 +128,7 @@ fn since_1970(ms: i64) -> Result<u64, String> {
 /// Whether `TZ` names a zone's file, or is a POSIX rule such as `CET-1CEST`. Otherwise `chrono` silently takes another
 /// zone.
 fn is_known_zone(zone: &str) -> bool {
-    let name = zone.strip_prefix(':').unwrap_or(zone);
+    let name = zone.trim_prefix(':');
     let offset = zone.trim_start_matches(|it: char| it.is_ascii_alphabetic());
     let has_offset =
         offset.trim_start_matches(['+', '-']).starts_with(|it: char| it.is_ascii_digit());

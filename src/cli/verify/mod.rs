@@ -45,7 +45,7 @@ const MOST_OPERATIONS: u64 = 1_000_000;
 
 /// The maximum duration of a run. It must be well below a day, because each run deletes the keys of runs that are a day
 /// old.
-const LONGEST: Duration = Duration::from_secs(6 * 3_600);
+const LONGEST: Duration = Duration::from_hours(6);
 
 /// The timeout for the first request to each node, which asks which cluster the node belongs to.
 const FIRST_RESPONSE: Duration = Duration::from_secs(10);

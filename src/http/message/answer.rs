@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::fmt::NumBuffer;
 use std::iter::once;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -316,8 +317,8 @@ fn joined(parts: &[&str]) -> HeaderValue {
 }
 
 /// Formats a number. Avoids `HeaderValue::from`, which allocates twice.
-pub fn number(number: impl itoa::Integer) -> HeaderValue {
-    match itoa::Buffer::new().format(number) {
+pub fn number(number: u64) -> HeaderValue {
+    match number.format_into(&mut NumBuffer::new()) {
         "1" => HeaderValue::from_static("1"),
         digits => text(digits),
     }
@@ -326,7 +327,7 @@ pub fn number(number: impl itoa::Integer) -> HeaderValue {
 /// `Starling-Version`.
 pub fn version(dot: Dot) -> HeaderValue {
     let actor = Hex::new(dot.actor().get().into());
-    joined(&[actor.last(16), "-", itoa::Buffer::new().format(dot.counter())])
+    joined(&[actor.last(16), "-", dot.counter().format_into(&mut NumBuffer::new())])
 }
 
 /// The `Starling-Stale` header, for a read of an exact bucket that has asked only one member of its group.
@@ -336,8 +337,10 @@ pub fn possibly_stale() -> (http::HeaderName, HeaderValue) {
 
 /// `Starling-Acks`.
 pub fn acks(acks: Acks) -> HeaderValue {
-    let [got, required, n] = &mut [itoa::Buffer::new(); 3];
-    joined(&[got.format(acks.got), "/", required.format(acks.required), "/", n.format(acks.n)])
+    let [got, required, n] = &mut [(); 3].map(|()| NumBuffer::new());
+    let got = acks.got.format_into(got);
+    let required = acks.required.format_into(required);
+    joined(&[got, "/", required, "/", acks.n.format_into(n)])
 }
 
 /// Formats a strong ETag. `form` is its suffix: empty for a single value, `.j` or `.m` for siblings as JSON or

@@ -53,8 +53,7 @@ pub(crate) fn whole(patch: &impl Serialize) -> String {
 
 fn shortened(mut text: String) -> String {
     if text.len() > MAX_BYTES {
-        let end = (0..=MAX_BYTES).rev().find(|at| text.is_char_boundary(*at));
-        text.truncate(end.unwrap_or_default());
+        text.truncate(text.floor_char_boundary(MAX_BYTES));
         text.push('…');
     }
     text

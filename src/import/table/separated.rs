@@ -18,7 +18,7 @@ use crate::source::peek;
 use crate::text::Text;
 
 /// The supported cell separators.
-const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const SEPARATORS: [u8; 4] = *b",;\t|";
 
 /// A table whose separator is known.
 pub(crate) struct Table {

@@ -64,9 +64,7 @@ impl Cells {
     /// The line of the row that begins at this offset, skipping empty lines. Offsets must be passed in ascending order.
     pub(super) fn line_of(&self, mut place: u64) -> u64 {
         let mut read = self.read.borrow_mut();
-        while let Some((end, begins)) = read.ends.front().copied().filter(|(end, _)| *end <= place)
-        {
-            read.ends.pop_front();
+        while let Some((end, begins)) = read.ends.pop_front_if(|(end, _)| *end <= place) {
             read.line += u64::from(begins);
             place += u64::from(end == place);
         }

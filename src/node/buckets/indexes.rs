@@ -111,8 +111,7 @@ impl Buckets {
             order,
             key_prefix: list.selection.prefix.clone(),
         };
-        let subject =
-            postcard::to_stdvec(&(0_u8, bucket, &range)).expect("plain data always encodes");
+        let subject = postcard::to_vec(&(0_u8, bucket, &range)).expect("plain data always encodes");
         let (key, now_ms) = (self.layout.token_key_of(layout), self.runtime.agreed_ms());
         if let Some(cursor) = &list.cursor
             && let Some(last) =

@@ -23,7 +23,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The pause after a search that has found too many names.
-const SEARCH_AGAIN_AFTER: Duration = Duration::from_secs(3_600);
+const SEARCH_AGAIN_AFTER: Duration = Duration::from_hours(1);
 
 pub struct UsedNameRounds {
     parts: CoreParts,

@@ -68,7 +68,7 @@ fn beyond_n(error: &LevelError, asked: Option<Level>, property: char) -> Operati
 /// Each replica's outcome so far, for the response.
 #[derive(Clone, Debug)]
 struct Reports {
-    outcomes: SmallVec<[ReplicaOutcome; 5]>,
+    outcomes: SmallVec<ReplicaOutcome, 5>,
 }
 
 impl Reports {
@@ -139,7 +139,7 @@ impl Coordinator {
     }
 
     /// The quorums that a read must reach.
-    fn read_quorums(&self, set: &ReplicaSet, level: Level) -> SmallVec<[Quorum; 2]> {
+    fn read_quorums(&self, set: &ReplicaSet, level: Level) -> SmallVec<Quorum, 2> {
         let mut quorums = set.read_quorums(level);
         if self.runtime.instruments.has(PlantedBug::ReadFromNewTooEarly) {
             quorums = set.write_quorums(level);

@@ -36,7 +36,7 @@ impl Coordinator {
     /// The replicas that are up, by their fitness. This node goes first, unless its disk is slow: a peer would not spare
     /// it its own links or processor. Ties keep the order of the set. That order differs by partition, which spreads
     /// reads over all nodes.
-    pub(super) fn candidates(&self, set: &ReplicaSet) -> SmallVec<[ReplicaIndex; 5]> {
+    pub(super) fn candidates(&self, set: &ReplicaSet) -> SmallVec<ReplicaIndex, 5> {
         let mut best = SmallVec::new();
         let mut ailing: Vec<(Fitness, ReplicaIndex)> = Vec::new();
         let mut own = 0;

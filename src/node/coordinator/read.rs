@@ -61,7 +61,7 @@ pub(super) struct Reading<'a, D: Fetched> {
     /// See [`Demand::may_be_purged`].
     may_be_purged: bool,
     /// See [`Found::replaced`].
-    replaced: SmallVec<[ReplicaIndex; 2]>,
+    replaced: SmallVec<ReplicaIndex, 2>,
     is_done: bool,
     outcome: Option<Result<Found<D>, OperationError>>,
     /// Set if a client's request shares the driver with others.
@@ -84,7 +84,7 @@ pub(super) struct Found<D> {
     /// A reachable replica is stale.
     pub needs_repair: bool,
     /// The unreachable replicas for which a fallback was asked instead. Entry `i` belongs to `ReplicaSet::spares()[i]`.
-    pub replaced: SmallVec<[ReplicaIndex; 2]>,
+    pub replaced: SmallVec<ReplicaIndex, 2>,
 }
 
 /// Identifies the read and the replica that a response belongs to.
@@ -131,7 +131,7 @@ impl Coordinator {
         &self,
         subject: &'a D::Subject,
         set: Cow<'a, ReplicaSet>,
-        quorums: SmallVec<[Quorum; 2]>,
+        quorums: SmallVec<Quorum, 2>,
         repair: RepairMode,
         supplied: Places,
     ) -> Result<Reading<'a, D>, OperationError> {
@@ -142,7 +142,7 @@ impl Coordinator {
     pub(super) fn plan_read<'a>(
         &self,
         set: Cow<'a, ReplicaSet>,
-        quorums: SmallVec<[Quorum; 2]>,
+        quorums: SmallVec<Quorum, 2>,
         repair: RepairMode,
         supplied: Places,
     ) -> Result<ReadPlan<'a>, OperationError> {

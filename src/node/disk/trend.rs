@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 /// A disk runs full if its room would be gone within this time. That leaves the short grace period of expired values
 /// enough time to take effect.
-const HORIZON: Duration = Duration::from_secs(15 * 60);
+const HORIZON: Duration = Duration::from_mins(15);
 
 /// The rate of the loss is measured over this time.
 const WINDOW: Duration = Duration::from_secs(30);

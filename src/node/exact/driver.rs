@@ -217,7 +217,7 @@ impl MemberDriver {
             if let Work::Transaction(transaction) = &mut work {
                 transaction.terms.tie_ms = tie_ms;
             }
-            let command = postcard::to_stdvec(&LogCommand { time_ms, work });
+            let command = postcard::to_vec(&LogCommand { time_ms, work });
             Bytes::from(command.expect("plain data always encodes"))
         };
         self.member.wake();

@@ -23,7 +23,7 @@ use starling_types::{
 };
 
 /// How long a reader of a bucket's changes may be away without missing a deletion.
-const READERS_AWAY: Duration = Duration::from_secs(24 * 60 * 60);
+const READERS_AWAY: Duration = Duration::from_hours(24);
 
 pub struct CurrentLayout {
     runtime: Arc<Runtime>,

@@ -133,14 +133,14 @@ pub struct HedgeBudget {
 impl HedgeBudget {
     /// Credits reads.
     pub fn earn(&self, reads: usize) {
-        let earned = |credit: u64| Some((credit + reads as u64).min(MAX_HEDGES * READS_PER_HEDGE));
-        let _ = self.credit.fetch_update(Ordering::Relaxed, Ordering::Relaxed, earned);
+        let earned = |credit: u64| (credit + reads as u64).min(MAX_HEDGES * READS_PER_HEDGE);
+        self.credit.update(Ordering::Relaxed, Ordering::Relaxed, earned);
     }
 
     /// Spends one hedge. False if the budget is empty.
     pub fn spend(&self) -> bool {
         let spent = |credit: u64| credit.checked_sub(READS_PER_HEDGE);
-        self.credit.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spent).is_ok()
+        self.credit.try_update(Ordering::Relaxed, Ordering::Relaxed, spent).is_ok()
     }
 }
 

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use self::health::StatedHealth;
 use self::ring::OwnRing;
@@ -88,7 +88,7 @@ pub struct ReplicaSet {
     /// The vnode that reads use and writes are minted in.
     pub vnode: VnodeId,
     /// The primary first, replicas that are only in the next set last.
-    pub peers: SmallVec<[Arc<Peer>; 3]>,
+    pub peers: SmallVec<Arc<Peer>, 3>,
     /// This node's index in `peers`, if it is a current replica.
     pub local: Option<ReplicaIndex>,
     /// The vnode of the replicas that are only in the next set.
@@ -322,7 +322,7 @@ impl Layout {
     }
 
     fn set_of(&self, vnode: VnodeId, next_vnode: VnodeId) -> ReplicaSet {
-        let mut peers: SmallVec<[Arc<Peer>; 3]> = match self.state.table(vnode.table) {
+        let mut peers: SmallVec<Arc<Peer>, 3> = match self.state.table(vnode.table) {
             Some(table) => row(table, vnode, &self.present).cloned().collect(),
             None => SmallVec::new(),
         };
@@ -499,15 +499,15 @@ impl ReplicaSet {
     }
 
     /// The quorums that a write must reach.
-    pub fn write_quorums(&self, level: Level) -> SmallVec<[Quorum; 2]> {
+    pub fn write_quorums(&self, level: Level) -> SmallVec<Quorum, 2> {
         let of = |members: Places| Quorum { members, required: level.clamped(members.count()) };
-        let mut quorums = smallvec![of(Places::first(self.present))];
+        let mut quorums = SmallVec::from([of(Places::first(self.present))]);
         quorums.extend(self.next.map(of));
         quorums
     }
 
     /// The quorums that a read must reach.
-    pub fn read_quorums(&self, level: Level) -> SmallVec<[Quorum; 2]> {
+    pub fn read_quorums(&self, level: Level) -> SmallVec<Quorum, 2> {
         let mut quorums = self.write_quorums(level);
         if !self.is_switched {
             quorums.truncate(1);
@@ -517,8 +517,8 @@ impl ReplicaSet {
 
     /// The replica sets in which a read repair must reach a majority: the current set and, during a transition, the
     /// next one.
-    pub fn mended(&self) -> SmallVec<[Places; 2]> {
-        let mut sets = smallvec![Places::first(self.present)];
+    pub fn mended(&self) -> SmallVec<Places, 2> {
+        let mut sets = SmallVec::from([Places::first(self.present)]);
         sets.extend(self.next);
         sets
     }

@@ -30,7 +30,7 @@ use starling_types::{Bucket, ClusterId, SiteName};
 
 /// The total timeout of a call whose response is arriving slowly. If no data arrives at all, the transport times out
 /// much sooner.
-const LONGEST_CALL: Duration = Duration::from_secs(30 * 60);
+const LONGEST_CALL: Duration = Duration::from_mins(30);
 
 /// The pull of one bucket from one site.
 pub struct Pull<'a> {

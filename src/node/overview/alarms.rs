@@ -35,7 +35,7 @@ const KINDS: [&str; 19] = [
 
 /// How long an alarm stays in the status. The period starts when a status request first sees the alarm, so that it
 /// can't expire unseen.
-const REPORTED_FOR: Duration = Duration::from_secs(60 * 60);
+const REPORTED_FOR: Duration = Duration::from_hours(1);
 
 type Reported = BTreeMap<&'static str, (u64, Option<Instant>)>;
 

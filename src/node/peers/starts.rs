@@ -266,10 +266,8 @@ impl Starts {
         let (now, age) = (Instant::now(), self.runtime.time_for_records(OVERTAKEN_FOR));
         for known in self.known.lock().values_mut() {
             known.lately.push_back((now, known.note.mark.position));
-            while let Some(&(_, position)) = known.lately.front().filter(|(at, _)| now - *at >= age)
-            {
+            while let Some((_, position)) = known.lately.pop_front_if(|(at, _)| now - *at >= age) {
                 known.settled = position;
-                known.lately.pop_front();
             }
         }
     }

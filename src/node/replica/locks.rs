@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 use parking_lot::Mutex;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, oneshot};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -39,7 +39,7 @@ pub struct KeyGuard {
 #[derive(Debug)]
 struct Held {
     table: Table,
-    hashes: SmallVec<[u64; 2]>,
+    hashes: SmallVec<u64, 2>,
 }
 
 /// Blocks all changes of records while it is held.
@@ -63,7 +63,7 @@ impl KeyLocks {
 
     /// Locks many keys together.
     pub async fn lock_all<'a>(&self, record_keys: impl Iterator<Item = &'a [u8]>) -> KeyGuard {
-        let mut wanted: SmallVec<[u64; 2]> = record_keys.map(xxh3_64).collect();
+        let mut wanted: SmallVec<u64, 2> = record_keys.map(xxh3_64).collect();
         wanted.sort_unstable();
         wanted.dedup();
         let hashes = SmallVec::with_capacity(wanted.len());
@@ -121,7 +121,7 @@ impl Drop for Held {
         drop(table);
         for (pass, hash) in next {
             // If that task has just stopped waiting, the lock is dropped again, and goes to the next one.
-            drop(pass.send(Self { table: Arc::clone(&self.table), hashes: smallvec![hash] }));
+            drop(pass.send(Self { table: Arc::clone(&self.table), hashes: [hash].into() }));
         }
     }
 }

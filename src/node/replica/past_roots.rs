@@ -29,7 +29,7 @@ struct EpochRoots {
     /// The value of [`Vnodes::findings`] when the roots were noted.
     findings: u64,
     /// The newest first.
-    roots: BTreeMap<VnodeId, SmallVec<[u64; MAX_REMEMBERED]>>,
+    roots: BTreeMap<VnodeId, SmallVec<u64, MAX_REMEMBERED>>,
 }
 
 impl PastRoots {

@@ -189,7 +189,7 @@ async fn a_deleted_document_keeps_its_receipts_beyond_gc_grace() {
     let off = BucketPatch { documents: Some(None), ..BucketPatch::default() };
     let refused = world.member(1).node.patch_bucket(key.bucket.clone(), off).await;
     assert!(matches!(refused, Err(TopologyError::NotEmpty(_))), "{refused:?}");
-    sleep(Duration::from_secs(3_600)).await;
+    sleep(Duration::from_hours(1)).await;
     assert!(named(edit(&world, 2, &key, PLUS_ONE), 1).ok().await.is_replay);
     assert_eq!(world.values(3, &key).await, [""; 0]);
 }

@@ -139,7 +139,7 @@ async fn expired_keys_are_purged_and_leave_nothing_behind() {
     assert_eq!([1, 2, 3].map(|i| world.count(i, Space::Deletes)), [60; 3]);
     assert_eq!(world.values(3, &keys[0]).await, ["v"], "it has not expired");
     world.assert_trees_are_right().await;
-    tokio::time::sleep(Duration::from_secs(3_600) - GRACE * 10 + GRACE / 2).await;
+    tokio::time::sleep(Duration::from_hours(1) - GRACE * 10 + GRACE / 2).await;
     assert!(is_deleted(&world, 3, &keys[0], Level::One).await);
     assert!(!is_empty(&world), "the grace has only begun");
     world.within(10 * GRACE.as_secs(), "all is gone", is_empty).await;

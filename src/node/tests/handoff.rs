@@ -62,7 +62,7 @@ async fn a_write_that_a_briefly_unreachable_replica_misses_is_delivered() {
 async fn hints_survive_a_restart_of_their_holder() {
     let mut world = World::new(3).configure(|settings| {
         // Disable anti-entropy, so that only hints can deliver the writes.
-        settings.repair.interval = Duration::from_secs(365 * 24 * 3_600);
+        settings.repair.interval = Duration::from_hours(365 * 24);
     });
     world.start(&[1, 2, 3]).await;
     world.settle().await;
@@ -195,7 +195,7 @@ async fn only_uncounted_hints_are_dropped_for_age() {
     }
     let uncounted = |world: &World| world.count(1, Space::Hints) + world.count(2, Space::Hints);
     assert!(uncounted(&world) > 0);
-    tokio::time::sleep(Duration::from_secs(3_600)).await;
+    tokio::time::sleep(Duration::from_hours(1)).await;
     assert_eq!(uncounted(&world), 0);
     assert_eq!(world.count(4, Space::Hints), 1);
     world.start(&[3]).await;
@@ -266,7 +266,7 @@ async fn a_missed_write_does_not_overwrite_a_counted_hint() {
 #[tokio::test(start_paused = true)]
 async fn a_problem_with_one_hint_does_not_block_the_rest_of_its_delivery() {
     let mut world = World::new(3)
-        .configure(|settings| settings.repair.interval = Duration::from_secs(365 * 24 * 3_600))
+        .configure(|settings| settings.repair.interval = Duration::from_hours(365 * 24))
         .started()
         .await;
     world.settle().await;

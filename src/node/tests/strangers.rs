@@ -25,7 +25,8 @@ const SENT: &str = include_str!("../../../tests/fixtures/0.1.0/messages.txt");
 
 fn bytes_of(digits: &str) -> Vec<u8> {
     let digit = |byte: u8| char::from(byte).to_digit(16).expect("hex") as u8;
-    digits.as_bytes().chunks_exact(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
+    let (pairs, _) = digits.as_bytes().as_chunks();
+    pairs.iter().map(|&[high, low]| digit(high) << 4 | digit(low)).collect()
 }
 
 /// The number of distinct request names that `requests` returns.

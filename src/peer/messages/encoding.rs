@@ -1,7 +1,6 @@
 //! How messages are written and read in each version of the peer protocol.
 
 use bytes::Bytes;
-use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -310,30 +309,8 @@ pub fn encode_with<T: Serialize + Versioned>(
 
 /// Appends an encoded value to a buffer.
 pub(super) fn append<T: Serialize>(value: &T, buffer: Vec<u8>) -> Vec<u8> {
-    postcard::serialize_with_flavor(value, Appending(buffer)).expect("plain data always encodes")
-}
-
-/// A postcard output that appends each slice in one copy. `postcard::to_extend` would append it byte by byte.
-struct Appending(Vec<u8>);
-
-impl Flavor for Appending {
-    type Output = Vec<u8>;
-
-    #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(bytes);
-        Ok(())
-    }
-
-    #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.0.push(byte);
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<Vec<u8>> {
-        Ok(self.0)
-    }
+    // Unlike `to_extend`, this copies each slice in one piece.
+    postcard::serialize_with_flavor(value, buffer).expect("plain data always encodes")
 }
 
 /// Reads a message in any version that this node speaks; never panics, whatever the bytes.

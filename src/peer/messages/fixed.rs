@@ -11,15 +11,15 @@ use starling_types::{ClusterId, DataIncarnation, Epoch, RecoveryNumber};
 
 /// A value with an encoding of fixed length.
 pub(super) trait Fixed: Sized {
-    fn to_bytes(&self) -> SmallVec<[u8; 48]>;
+    fn to_bytes(&self) -> SmallVec<u8, 48>;
 
     /// The inverse of [`Fixed::to_bytes`]. `None` for invalid bytes.
     fn from_bytes(bytes: &[u8]) -> Option<Self>;
 }
 
 impl Fixed for DataIncarnation {
-    fn to_bytes(&self) -> SmallVec<[u8; 48]> {
-        SmallVec::from_slice(&self.get().to_be_bytes())
+    fn to_bytes(&self) -> SmallVec<u8, 48> {
+        SmallVec::from(&self.get().to_be_bytes())
     }
 
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
@@ -28,10 +28,10 @@ impl Fixed for DataIncarnation {
 }
 
 impl Fixed for StateStamp {
-    fn to_bytes(&self) -> SmallVec<[u8; 48]> {
-        let mut bytes = SmallVec::from_slice(&self.cluster.get().to_be_bytes());
+    fn to_bytes(&self) -> SmallVec<u8, 48> {
+        let mut bytes = SmallVec::from(&self.cluster.get().to_be_bytes());
         for number in [self.recovery.get(), self.epoch.get(), self.hash] {
-            bytes.extend_from_slice(&number.to_be_bytes());
+            bytes.extend_from_slice_copy(&number.to_be_bytes());
         }
         bytes
     }
@@ -51,7 +51,7 @@ impl Fixed for StateStamp {
 
 /// `None` takes no bytes.
 impl<T: Fixed> Fixed for Option<T> {
-    fn to_bytes(&self) -> SmallVec<[u8; 48]> {
+    fn to_bytes(&self) -> SmallVec<u8, 48> {
         self.as_ref().map_or_else(SmallVec::new, T::to_bytes)
     }
 

@@ -362,9 +362,9 @@ mod tests {
         };
         let mut fields = Tagged::from(status.clone());
         fields.set(9_999, &"of a later release");
-        let bytes = postcard::to_stdvec(&fields).expect("encodes");
+        let bytes = postcard::to_vec(&fields).expect("encodes");
         assert_eq!(postcard::from_bytes::<Status>(&bytes).as_ref(), Ok(&status));
-        let nothing = postcard::to_stdvec(&Tagged::default()).expect("encodes");
+        let nothing = postcard::to_vec(&Tagged::default()).expect("encodes");
         assert_eq!(postcard::from_bytes::<Status>(&nothing), Ok(Status::default()));
     }
 }

@@ -16,7 +16,7 @@ const SENT: &str = include_str!("../../../tests/fixtures/0.1.0/messages.txt");
 const SPOKEN: MessageVersions = Release::THIS.messages;
 
 fn bytes_of(digits: &str) -> Vec<u8> {
-    let pairs = digits.as_bytes().chunks_exact(2).map(|pair| std::str::from_utf8(pair));
+    let pairs = digits.as_bytes().as_chunks::<2>().0.iter().map(|pair| std::str::from_utf8(pair));
     let parse = |pair| u8::from_str_radix(pair, 16).expect("two digits");
     pairs.map(|pair| parse(pair.expect("ASCII"))).collect()
 }
@@ -53,7 +53,7 @@ fn the_first_release_is_understood_and_answered_byte_for_byte() {
 fn unknown_fields_are_skipped_since_version_12() {
     let mut fields = Tagged::default();
     fields.set(9_999, &"of a later release");
-    let fields = postcard::to_stdvec(&fields).expect("encodes");
+    let fields = postcard::to_vec(&fields).expect("encodes");
     for (version, is_read) in [(11, false), (12, true)] {
         let mut bytes = encode(&envelope(Request::State), version).expect("encodes").to_vec();
         if version > 11 {

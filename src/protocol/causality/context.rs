@@ -45,7 +45,7 @@ impl Run {
 #[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Bytes", into = "Bytes")]
 pub struct Context {
-    runs: SmallVec<[Run; 3]>,
+    runs: SmallVec<Run, 3>,
 }
 
 impl Context {
@@ -80,10 +80,10 @@ impl Context {
         else {
             return false;
         };
-        let run = self.runs.remove(at);
+        let run = self.runs[at];
         let below = Run { last: dot.counter() - 1, ..run };
         let above = Run { first: dot.counter() + 1, ..run };
-        self.runs.insert_many(at, [below, above].into_iter().filter(|r| r.first <= r.last));
+        self.runs.splice(at..=at, [below, above].into_iter().filter(|r| r.first <= r.last));
         true
     }
 
@@ -96,7 +96,7 @@ impl Context {
             self.runs.clone_from(&other.runs);
             return true;
         }
-        let mut joined: SmallVec<[Run; 3]> =
+        let mut joined: SmallVec<Run, 3> =
             SmallVec::with_capacity(self.runs.len() + other.runs.len());
         let (mut ours, mut theirs) = (self.runs.iter().peekable(), other.runs.iter().peekable());
         while let Some(next) = match (ours.peek(), theirs.peek()) {

@@ -1,6 +1,6 @@
 //! A dot: the name of one write event.
 
-use std::fmt;
+use std::fmt::{self, NumBuffer};
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -87,7 +87,8 @@ impl fmt::Display for Dot {
         // Call `write_str` only once, so that `to_string` never has to grow its string. This matters because batches
         // and lists format a dot for each key.
         let actor = Hex::new(self.actor.get().into());
-        f.write_str(&[actor.last(16), "-", itoa::Buffer::new().format(self.counter)].concat())
+        let mut digits = NumBuffer::new();
+        f.write_str(&[actor.last(16), "-", self.counter.format_into(&mut digits)].concat())
     }
 }
 

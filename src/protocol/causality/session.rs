@@ -106,13 +106,11 @@ impl SessionSeal {
     }
 
     fn owner(&self, bucket: &Bucket, key: Option<&Key>, digits: &str) -> Vec<u8> {
-        postcard::to_stdvec(&(self.cluster, bucket, key, digits))
-            .expect("plain data always encodes")
+        postcard::to_vec(&(self.cluster, bucket, key, digits)).expect("plain data always encodes")
     }
 
     fn seal(&self, owner: &[u8], content: &impl Serialize) -> String {
-        let mut bytes =
-            postcard::to_stdvec(&(VERSION, content)).expect("plain data always encodes");
+        let mut bytes = postcard::to_vec(&(VERSION, content)).expect("plain data always encodes");
         self.key.sign(owner, &mut bytes);
         URL_SAFE_NO_PAD.encode(bytes)
     }

@@ -30,7 +30,7 @@ pub trait Entry: Clone {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survivors<E> {
     pub(super) context: Context,
-    pub(super) versions: SmallVec<[E; 1]>,
+    pub(super) versions: SmallVec<E, 1>,
     pub(super) receipts: Receipts,
 }
 
@@ -143,7 +143,7 @@ impl<E: Entry> Survivors<E> {
     /// Drops the versions that the other has seen and no longer holds.
     fn keep_ours(&mut self, other: &Self, merge: &mut Merge) {
         let before = self.versions.len();
-        self.versions.retain(|mine| match find(&other.versions, mine.dot()) {
+        self.versions.retain_mut(|mine| match find(&other.versions, mine.dot()) {
             Ok(at) => {
                 settle(mine, &other.versions[at], merge);
                 true

@@ -8,7 +8,7 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use constant_time_eq::constant_time_eq_16;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::context::Context;
 use super::wire::Malformed;
@@ -36,7 +36,7 @@ pub(super) const fn context_bytes(token_chars: usize) -> usize {
 
 /// The keys that authenticate a cluster's tokens: the first signs, all are accepted.
 #[derive(Clone)]
-pub struct TokenKey(SmallVec<[[u8; blake3::KEY_LEN]; 1]>);
+pub struct TokenKey(SmallVec<[u8; blake3::KEY_LEN], 1>);
 
 /// The text is not a valid token for this key. The client can read the key again to get one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -77,7 +77,7 @@ impl TokenKey {
     }
 
     fn one(key: [u8; blake3::KEY_LEN]) -> Self {
-        Self(smallvec![key])
+        Self(SmallVec::from([key]))
     }
 
     /// Also accepts tokens that `other` accepts.

@@ -12,7 +12,7 @@ use starling_types::VnodeId;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holders {
     /// The current replicas, followed by the replicas that the running transition adds.
-    pub places: SmallVec<[(DiskId, VnodeId); 3]>,
+    pub places: SmallVec<(DiskId, VnodeId), 3>,
     /// The number of current replicas.
     pub present: usize,
     /// The size of a majority of the current replicas.

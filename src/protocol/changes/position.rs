@@ -66,7 +66,7 @@ impl FeedOrigin {
     pub fn of(state: &ClusterState, bucket: &Bucket) -> Self {
         let group = state.features.exact(bucket).map(|group| (group.id, group.generation));
         let named = (state.cluster, state.recovery, state.features.feed(bucket), group);
-        let bytes = postcard::to_stdvec(&named).expect("plain data always encodes");
+        let bytes = postcard::to_vec(&named).expect("plain data always encodes");
         Self(xxh3_64(&bytes).to_be_bytes())
     }
 }
@@ -154,8 +154,8 @@ impl FeedPosition {
     /// The text for the client.
     pub fn seal(&self, bucket: &Bucket, prefix: &[u8]) -> String {
         let bytes = match self.witnesses.is_empty() {
-            true => postcard::to_stdvec(&(FIRST_VERSION, self)),
-            false => postcard::to_stdvec(&(VERSION, self, &self.witnesses)),
+            true => postcard::to_vec(&(FIRST_VERSION, self)),
+            false => postcard::to_vec(&(VERSION, self, &self.witnesses)),
         };
         let mut bytes = bytes.expect("plain data always encodes");
         bytes.extend(check_of(bucket, prefix, &bytes));
@@ -183,7 +183,7 @@ impl FeedPosition {
 }
 
 fn check_of(bucket: &Bucket, prefix: &[u8], payload: &[u8]) -> [u8; 8] {
-    let bytes = postcard::to_stdvec(&(bucket, prefix, payload));
+    let bytes = postcard::to_vec(&(bucket, prefix, payload));
     xxh3_64(&bytes.expect("plain data always encodes")).to_be_bytes()
 }
 

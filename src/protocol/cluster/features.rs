@@ -438,7 +438,7 @@ pub(super) mod tests {
     }
 
     pub fn written(state: &ClusterState) -> Vec<u8> {
-        postcard::to_stdvec(state).expect("plain data always encodes")
+        postcard::to_vec(state).expect("plain data always encodes")
     }
 
     #[test]

@@ -153,7 +153,7 @@ impl FoundingTerms {
             features: Features::default(),
         };
         inherit(&mut state, folders);
-        let bytes = postcard::to_stdvec(&state).expect("plain data always encodes");
+        let bytes = postcard::to_vec(&state).expect("plain data always encodes");
         let hash = blake3::hash(&bytes);
         let half = hash.as_bytes()[..16].try_into().expect("a hash has 32 bytes");
         state.cluster = ClusterId::new(u128::from_be_bytes(half));

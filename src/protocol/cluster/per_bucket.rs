@@ -87,7 +87,7 @@ impl<V: Clone + PartialEq + Serialize + DeserializeOwned + 'static> BucketField 
 }
 
 fn encode(value: &impl Serialize) -> Bytes {
-    postcard::to_stdvec(value).expect("plain data always encodes").into()
+    postcard::to_vec(value).expect("plain data always encodes").into()
 }
 
 /// The changes that turn `before` into `after`, in the order of the buckets.

@@ -213,7 +213,7 @@ impl Transition {
 impl ClusterState {
     /// The stamp of this document.
     pub fn stamp(&self) -> StateStamp {
-        let bytes = postcard::to_stdvec(self).expect("plain data always encodes");
+        let bytes = postcard::to_vec(self).expect("plain data always encodes");
         StateStamp {
             cluster: self.cluster,
             recovery: self.recovery,

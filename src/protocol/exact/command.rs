@@ -379,9 +379,9 @@ mod tests {
         for ttl in [None, "1h".parse::<Ttl>().ok()] {
             let account = Some(ReceiptAccount(7));
             let old = TransactionTerms { ttl, level: FeatureLevel::new(3), account, tie_ms: 0 };
-            assert_eq!(postcard::to_stdvec(&old), postcard::to_stdvec(&ttl));
+            assert_eq!(postcard::to_vec(&old), postcard::to_vec(&ttl));
             let new = TransactionTerms { level: ACCOUNTS_SINCE, ..old };
-            assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&new).expect("encodes")), Ok(new));
+            assert_eq!(postcard::from_bytes(&postcard::to_vec(&new).expect("encodes")), Ok(new));
         }
     }
 
@@ -389,9 +389,9 @@ mod tests {
     fn an_outcome_without_notes_has_the_bytes_of_release_0_5_0() {
         for is_replay in [false, true] {
             let end = TransactionEnd::Done(vec![KeyState::default()]);
-            let old = postcard::to_stdvec(&(&end, is_replay, 300_u64)).expect("encodes");
+            let old = postcard::to_vec(&(&end, is_replay, 300_u64)).expect("encodes");
             let outcome = TransactionOutcome { end, is_replay, keys: 300, notes: Vec::new() };
-            assert_eq!(postcard::to_stdvec(&outcome).as_ref(), Ok(&old));
+            assert_eq!(postcard::to_vec(&outcome).as_ref(), Ok(&old));
             assert_eq!(postcard::from_bytes(&old), Ok(outcome));
         }
     }
@@ -401,12 +401,9 @@ mod tests {
         let stamp = HlcStamp::new(5, 6);
         for bytes in [None, Some(300)] {
             let head = KeyHead { revision: 4, stamp, expires_ms: 7, bytes, salt: 0 };
-            assert_eq!(
-                postcard::to_stdvec(&head),
-                postcard::to_stdvec(&(4_u64, stamp, 7_u64, bytes))
-            );
+            assert_eq!(postcard::to_vec(&head), postcard::to_vec(&(4_u64, stamp, 7_u64, bytes)));
             let salted = KeyHead { salt: u64::MAX, ..head };
-            let written = postcard::to_stdvec(&salted).expect("encodes");
+            let written = postcard::to_vec(&salted).expect("encodes");
             assert_eq!(postcard::from_bytes(&written), Ok(salted));
         }
     }

@@ -137,7 +137,7 @@ impl LogEntry {
 
 impl GroupMembers {
     pub(super) fn to_context(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("plain data always encodes")
+        postcard::to_vec(self).expect("plain data always encodes")
     }
 
     fn to_raft(&self) -> ConfState {

@@ -29,8 +29,7 @@ impl IndexId {
     /// Derives the id from the declaration and the cluster state's hash. The hash alone is not unique: restoring all
     /// disks brings back an earlier cluster state, in which a different index may then be declared.
     pub fn new(name: &IndexName, definition: &IndexDefinition, state_hash: u64) -> Self {
-        let declaration =
-            postcard::to_stdvec(&(name, definition)).expect("plain data always encodes");
+        let declaration = postcard::to_vec(&(name, definition)).expect("plain data always encodes");
         Self(xxh3_64_with_seed(&declaration, state_hash).to_be_bytes())
     }
 }

@@ -189,10 +189,10 @@ fn integers_that_differ_only_after_256_digits_are_different_terms() {
 fn a_definition_without_a_prefix_has_the_bytes_of_release_0_5_0() {
     for (is_unique, flags) in [(false, 2_u8), (true, 3)] {
         let whole = IndexDefinition::new(&["/a"], is_unique).expect("valid");
-        assert_eq!(postcard::to_stdvec(&whole), postcard::to_stdvec(&(vec![vec!["a"]], flags)));
+        assert_eq!(postcard::to_vec(&whole), postcard::to_vec(&(vec![vec!["a"]], flags)));
         assert!(whole.clone().with_prefix("x".repeat(257)).is_err());
         let limited = whole.with_prefix("user/".into()).expect("valid");
-        let written = postcard::to_stdvec(&limited).expect("encodes");
+        let written = postcard::to_vec(&limited).expect("encodes");
         assert_eq!(postcard::from_bytes(&written), Ok(limited));
     }
 }
@@ -212,9 +212,9 @@ fn a_definition_below_feature_level_4_has_the_bytes_of_release_0_4_0() {
     for is_unique in [false, true] {
         let new = IndexDefinition::new(&["/a"], is_unique).expect("valid");
         let old = new.clone().at(FeatureLevel::new(3));
-        assert_eq!(postcard::to_stdvec(&old), postcard::to_stdvec(&(vec![vec!["a"]], is_unique)));
+        assert_eq!(postcard::to_vec(&old), postcard::to_vec(&(vec![vec!["a"]], is_unique)));
         for definition in [old, new] {
-            let written = postcard::to_stdvec(&definition).expect("encodes");
+            let written = postcard::to_vec(&definition).expect("encodes");
             assert_eq!(postcard::from_bytes(&written), Ok(definition));
         }
     }

@@ -78,7 +78,7 @@ impl Selection {
 
     /// The bytes that a cursor is bound to. They include the separator, so changing `group_by` invalidates cursors.
     fn to_bytes(&self, separator: Option<&Separator>) -> Vec<u8> {
-        postcard::to_stdvec(&(self, separator)).expect("plain data always encodes")
+        postcard::to_vec(&(self, separator)).expect("plain data always encodes")
     }
 }
 
@@ -102,8 +102,8 @@ impl Cursor {
         (cluster, level): (ClusterId, FeatureLevel),
     ) -> String {
         let bytes = match level >= WITNESSES_SINCE {
-            true => postcard::to_stdvec(&(VERSION, self, tag_of(cluster))),
-            false => postcard::to_stdvec(&(FIRST_VERSION, self)),
+            true => postcard::to_vec(&(VERSION, self, tag_of(cluster))),
+            false => postcard::to_vec(&(FIRST_VERSION, self)),
         };
         let mut bytes = bytes.expect("plain data always encodes");
         key.for_purpose(PURPOSE).sign(subject, &mut bytes);

@@ -1,6 +1,6 @@
 //! One hash tree: its leaves, branches and root.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::shape::{LeafIndex, Shape};
@@ -125,7 +125,7 @@ pub fn packed(hashes: &[u64]) -> Bytes {
 
 /// The reverse of [`packed`]. Trailing bytes are dropped, which shows up as a length mismatch.
 pub fn unpacked(bytes: &Bytes) -> Vec<u64> {
-    bytes.chunks_exact(8).map(|mut hash| hash.get_u64()).collect()
+    bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect()
 }
 
 #[cfg(test)]

@@ -86,13 +86,13 @@ pub enum RepairMode {
 #[derive(Clone, Debug)]
 pub struct GetPlan {
     /// The quorums to read, each with its R.
-    pub groups: SmallVec<[Quorum; 2]>,
+    pub groups: SmallVec<Quorum, 2>,
     /// If any replica needs repair, a majority in each of these sets must end up with the merged state.
-    pub mended: SmallVec<[Places; 2]>,
+    pub mended: SmallVec<Places, 2>,
     /// The number of distinct replicas across all replica sets.
     pub places: u8,
     /// The replicas that may be read or repaired, best first. Excludes replicas known to be down.
-    pub candidates: SmallVec<[ReplicaIndex; 5]>,
+    pub candidates: SmallVec<ReplicaIndex, 5>,
     /// Whether to request the full state from one replica, and only digests from the others.
     pub digests: bool,
     /// When to repair stale replicas.
@@ -120,9 +120,9 @@ pub struct Finished<D> {
     /// The number of responses that count towards the consistency level.
     pub got: u8,
     /// Replicas that may be stale and still need a repair.
-    pub stale: SmallVec<[ReplicaIndex; 5]>,
+    pub stale: SmallVec<ReplicaIndex, 5>,
     /// Stale replicas whose repair failed.
-    pub unrepaired: SmallVec<[ReplicaIndex; 5]>,
+    pub unrepaired: SmallVec<ReplicaIndex, 5>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -142,7 +142,7 @@ enum Heard {
 pub struct Get<D> {
     plan: GetPlan,
     demand: Option<Box<Context>>,
-    heard: SmallVec<[Heard; 5]>,
+    heard: SmallVec<Heard, 5>,
     merged: Option<D>,
     merged_digest: u64,
     /// The number of responses that count towards the consistency level. `None` until enough are merged. Once it is
@@ -197,7 +197,7 @@ impl<D: Mergeable> Get<D> {
 
     /// Starts or restarts the read. Returns the first requests, which go to just enough of the best candidates.
     pub fn begin(&mut self) -> Vec<GetCommand> {
-        self.heard = SmallVec::from_elem(Heard::Nothing, self.plan.places as usize);
+        self.heard = std::iter::repeat_n(Heard::Nothing, self.plan.places as usize).collect();
         (self.merged, self.settled, self.was_sent, self.done) = (None, None, false, false);
         self.step()
     }
@@ -354,7 +354,7 @@ impl<D: Mergeable> Get<D> {
 
     /// The replicas whose full record must be fetched, because their digest matches no record received so far. If no
     /// record has arrived or is in flight, returns just one replica, whose record may match the other digests.
-    fn unmerged(&self) -> SmallVec<[ReplicaIndex; 5]> {
+    fn unmerged(&self) -> SmallVec<ReplicaIndex, 5> {
         let merged = |digest: &u64| self.heard.contains(&Heard::Merged(*digest));
         let differing = self.replicas(|heard| match heard {
             Heard::Digest(digest) => !merged(digest),
@@ -449,7 +449,7 @@ impl<D: Mergeable> Get<D> {
         self.count(set, holds)
     }
 
-    fn stale(&self) -> SmallVec<[ReplicaIndex; 5]> {
+    fn stale(&self) -> SmallVec<ReplicaIndex, 5> {
         let digest = self.merged_digest;
         self.replicas(|heard| matches!(heard, Heard::Merged(d) | Heard::Digest(d) if *d != digest))
     }
@@ -463,7 +463,7 @@ impl<D: Mergeable> Get<D> {
         heard.filter(|(i, heard)| of.has(ReplicaIndex(*i as u8)) && is(heard)).count() as u8
     }
 
-    fn replicas(&self, is: impl Fn(&Heard) -> bool) -> SmallVec<[ReplicaIndex; 5]> {
+    fn replicas(&self, is: impl Fn(&Heard) -> bool) -> SmallVec<ReplicaIndex, 5> {
         let indexed = self.heard.iter().enumerate();
         indexed.filter(|(_, heard)| is(heard)).map(|(i, _)| ReplicaIndex(i as u8)).collect()
     }

@@ -25,15 +25,15 @@ enum Fate {
 /// The state of one write that was sent to replicas.
 #[derive(Debug)]
 pub struct Put {
-    quorums: SmallVec<[Quorum; 2]>,
-    fates: SmallVec<[Fate; 5]>,
+    quorums: SmallVec<Quorum, 2>,
+    fates: SmallVec<Fate, 5>,
 }
 
 impl Put {
     /// Starts tracking a write. `places` is the number of replicas. Replicas for which `is_down` is true are treated as
     /// failed. The write succeeds once every quorum has its required acknowledgements.
     pub fn start(
-        quorums: SmallVec<[Quorum; 2]>,
+        quorums: SmallVec<Quorum, 2>,
         places: u8,
         is_down: impl Fn(ReplicaIndex) -> bool,
     ) -> Self {
@@ -83,7 +83,7 @@ impl Put {
 
 #[cfg(test)]
 mod tests {
-    use smallvec::smallvec;
+    use smallvec::SmallVec;
 
     use super::*;
 
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn a_write_is_done_when_w_replicas_have_it() {
-        let mut put = Put::start(smallvec![Quorum::of(2, 3)], 3, NONE_DOWN);
+        let mut put = Put::start(SmallVec::from([Quorum::of(2, 3)]), 3, NONE_DOWN);
         assert_eq!(put.acknowledged(ReplicaIndex(2)), PutProgress::Waiting);
         assert_eq!(put.failed(ReplicaIndex(1)), PutProgress::Waiting);
         assert_eq!(put.acknowledged(ReplicaIndex(0)), PutProgress::Reached);
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn a_write_fails_as_soon_as_too_few_are_left() {
-        let mut put = Put::start(smallvec![Quorum::of(2, 3)], 3, |r| r == ReplicaIndex(1));
+        let mut put = Put::start(SmallVec::from([Quorum::of(2, 3)]), 3, |r| r == ReplicaIndex(1));
         assert_eq!(put.progress(), PutProgress::Waiting);
         assert_eq!(put.failed(ReplicaIndex(2)), PutProgress::OutOfReach);
     }
@@ -111,7 +111,7 @@ mod tests {
             set.insert(r);
             set
         });
-        let quorums = smallvec![Quorum::of(2, 3), Quorum { members: new, required: 2 }];
+        let quorums = SmallVec::from([Quorum::of(2, 3), Quorum { members: new, required: 2 }]);
         let mut put = Put::start(quorums, 4, NONE_DOWN);
         assert_eq!(put.acknowledged(ReplicaIndex(0)), PutProgress::Waiting);
         assert_eq!(put.acknowledged(ReplicaIndex(1)), PutProgress::Waiting, "one of the new set");

@@ -28,7 +28,7 @@ use starling_storage::BoxFuture;
 use starling_types::BackupId;
 
 /// A checkpoint is deleted when nobody has asked for it for this long.
-const LONGEST_UNUSED: Duration = Duration::from_secs(15 * 60);
+const LONGEST_UNUSED: Duration = Duration::from_mins(15);
 
 /// The maximum number of checkpoints. Beyond it, a new checkpoint replaces the least recently used one.
 const MAX_CHECKPOINTS: usize = 4;

@@ -188,9 +188,7 @@ impl MergedCheckpoints {
         let Some(least) = fronts.map(|(key, _)| key.clone()).min() else { return Ok(None) };
         let (key, mut merged) = (Key::new(least.clone())?, Record::absent());
         for cursor in cursors {
-            if cursor.read.front().is_some_and(|(key, _)| *key == least)
-                && let Some((_, stored)) = cursor.read.pop_front()
-            {
+            if let Some((_, stored)) = cursor.read.pop_front_if(|(key, _)| *key == least) {
                 let id = &self.nodes[cursor.copies.node].0;
                 let record = Record::from_stored_bytes(stored)
                     .with_context(|| format!("the record of the key {key} is damaged"))

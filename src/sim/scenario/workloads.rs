@@ -59,7 +59,7 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
         SESSIONS_FROM..UNDOS_FROM => {
             // Make `gc_grace` outlast the run. If no replica has a session's write after `gc_grace`, the session's
             // reads succeed without it. The check would report that as a violation.
-            scenario.gc_grace = Duration::from_secs(3_600);
+            scenario.gc_grace = Duration::from_hours(1);
             Workload::Sessions
         }
         UNDOS_FROM.. => {

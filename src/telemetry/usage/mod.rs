@@ -26,7 +26,7 @@ pub const MOST_BUCKETS: usize = 100;
 pub const OTHER_BUCKETS: &str = "(other)";
 
 /// When all series are taken, a bucket that has been idle this long loses its series, to make room for another bucket.
-const IDLE: Duration = Duration::from_secs(3_600);
+const IDLE: Duration = Duration::from_hours(1);
 
 /// The last minute is counted in periods of this length.
 const PERIOD: Duration = Duration::from_secs(10);

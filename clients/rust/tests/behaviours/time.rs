@@ -126,11 +126,9 @@ async fn waits_double_from_50_ms_to_a_second_until_the_deadline() {
     let put = world.numbers().put("k", &json!(1)).timeout(Duration::from_secs(10)).await;
     assert!(matches!(&put, Err(Error::Unavailable(why)) if why.to_string().contains("too few")));
     let times: Vec<_> = world.asked().iter().map(|request| request.at.as_secs_f64()).collect();
-    let rounds: Vec<_> = times.chunks_exact(2).map(|round| round[0]).collect();
-    assert!(
-        times.chunks_exact(2).all(|round| round[1] - round[0] < 0.01),
-        "both are asked at once"
-    );
+    let (pairs, _) = times.as_chunks();
+    let rounds: Vec<_> = pairs.iter().map(|[first, _]| *first).collect();
+    assert!(pairs.iter().all(|[first, second]| second - first < 0.01), "both are asked at once");
     let expected = [0.05, 0.1, 0.2, 0.4, 0.8].into_iter().chain(std::iter::repeat(1.0));
     for (pair, about) in rounds.windows(2).zip(expected) {
         let wait = pair[1] - pair[0];

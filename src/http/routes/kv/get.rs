@@ -209,7 +209,7 @@ fn respond(
         answer.body_mut().keep(share);
     }
     let headers = answer.headers_mut();
-    headers.insert(headers::SIBLINGS.clone(), answer::number(got.siblings));
+    headers.insert(headers::SIBLINGS.clone(), answer::number(got.siblings as u64));
     headers.insert(headers::ACKS.clone(), answer::acks(got.reached.acks));
     headers.insert(headers::EPOCH.clone(), answer::number(got.epoch.get()));
     headers.insert(headers::CONTEXT.clone(), answer::text(&got.context));

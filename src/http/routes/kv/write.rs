@@ -225,7 +225,7 @@ pub(super) fn done(wrote: WriteAnswer) -> Answer {
     headers.reserve(16);
     headers.insert(headers::CONTEXT.clone(), answer::text(&wrote.context));
     headers.insert(headers::VERSION.clone(), answer::version(wrote.version));
-    headers.insert(headers::SIBLINGS.clone(), answer::number(wrote.siblings));
+    headers.insert(headers::SIBLINGS.clone(), answer::number(wrote.siblings as u64));
     headers.insert(headers::ACKS.clone(), answer::acks(wrote.acks));
     headers.insert(headers::EPOCH.clone(), answer::number(wrote.epoch.get()));
     if let Some(revision) = wrote.revision {

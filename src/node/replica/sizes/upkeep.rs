@@ -27,7 +27,7 @@ const PAGE: ScanLimit = ScanLimit { entries: 256, bytes: 1 << 20 };
 const BYTES_PER_SECOND: u64 = 64 << 20;
 const LEAST_BYTES_PER_SECOND: u64 = 4 << 20;
 
-const MEASURE_EVERY: Duration = Duration::from_secs(24 * 3_600);
+const MEASURE_EVERY: Duration = Duration::from_hours(24);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The interval at which the entries of expired values and of former vnodes are freed.

@@ -11,7 +11,7 @@ use starling_protocol::causality::Liveness;
 use starling_storage::Space;
 use starling_types::{KeyPath, Level, Release};
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The nodes that store the bytes of a key's value.
 fn holders(world: &World, nodes: usize, key: &KeyPath) -> usize {

@@ -87,7 +87,7 @@ async fn a_bulk_copy_of_records_that_are_merged_stores_its_cursor_too() {
 /// Lets node 1 lose a vnode with 100 keys, and waits until it has half of them again.
 async fn halfway_mended(bug: Option<PlantedBug>) -> (World, VnodeId, Vec<KeyPath>) {
     let mut world =
-        with_partitions(16).configure(|it| it.repair.interval = Duration::from_secs(3_600));
+        with_partitions(16).configure(|it| it.repair.interval = Duration::from_hours(1));
     (world.bug, world.acts_large) = (bug, true);
     let world = world.started().await;
     let vnode = vnodes(&world, 1)[0];

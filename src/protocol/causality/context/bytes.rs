@@ -104,7 +104,7 @@ fn group_len(runs: &[Run]) -> usize {
 fn decode_group(
     actor: ActorId,
     reader: &mut Reader<'_>,
-    runs: &mut SmallVec<[Run; 3]>,
+    runs: &mut SmallVec<Run, 3>,
 ) -> Result<(), Malformed> {
     let entry_and_flag = reader.varint()?;
     let (entry, has_singles) = (entry_and_flag >> 1, entry_and_flag & 1 == 1);

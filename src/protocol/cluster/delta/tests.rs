@@ -59,7 +59,7 @@ fn updated(state: &ClusterState, kind: u8, number: u16) -> Result<ClusterState, 
 }
 
 fn encoded(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).unwrap()
+    postcard::to_vec(value).unwrap()
 }
 
 proptest! {

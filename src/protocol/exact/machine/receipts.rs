@@ -165,7 +165,7 @@ fn counted_bytes(receipt: &TransactionEnd, terms: TransactionTerms) -> u64 {
     let (TransactionEnd::Done(states) | TransactionEnd::Counted(states, _)) = receipt else {
         return 0;
     };
-    let bytes = postcard::serialize_with_flavor(receipt, postcard::ser_flavors::Size::default());
+    let bytes = postcard::serialized_size(receipt);
     let free = match states.iter().any(|state| state.value.is_some()) {
         true => 0,
         false => FREE_BYTES + FREE_BYTES_PER_OPERATION * states.len(),

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::{Just, Strategy, any, proptest};
 use proptest::{prop_assert, prop_assert_eq, prop_oneof};
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::{Get, GetCommand, GetPlan, Mergeable, RepairMode, ReplicaAnswer, Want};
 use crate::quorum::{Places, Quorum, ReplicaIndex, majority};
@@ -29,8 +29,8 @@ impl Mergeable for Writes {
 
 fn plan(required: u8, n: u8, repair: RepairMode) -> GetPlan {
     let candidates = (0..n).map(ReplicaIndex).collect();
-    let mended = smallvec![Places::first(n)];
-    let groups = smallvec![Quorum::of(required, n)];
+    let mended = SmallVec::from([Places::first(n)]);
+    let groups = SmallVec::from([Quorum::of(required, n)]);
     GetPlan { groups, mended, places: n, candidates, digests: true, repair }
 }
 
@@ -144,11 +144,11 @@ fn a_hedge_asks_for_the_record_while_none_has_come() {
 fn changing(is_switched: bool) -> GetPlan {
     let mut new = Places::default();
     [r(1), r(2), r(3)].into_iter().for_each(|replica| new.insert(replica));
-    let mut groups = smallvec![Quorum::of(2, 3)];
+    let mut groups = SmallVec::from([Quorum::of(2, 3)]);
     if is_switched {
         groups.push(Quorum { members: new, required: 2 });
     }
-    let mended = smallvec![Places::first(3), new];
+    let mended = SmallVec::from([Places::first(3), new]);
     let candidates = (0..4).map(r).collect();
     GetPlan { groups, mended, places: 4, candidates, digests: true, repair: RepairMode::Blocking }
 }
@@ -183,7 +183,7 @@ fn after_the_switch_both_sets_are_read() {
 #[test]
 fn a_read_below_a_majority_does_not_wait_for_repairs() {
     let mut plan = plan(1, 3, RepairMode::Blocking);
-    plan.candidates = smallvec![r(2), r(0), r(1)];
+    plan.candidates = SmallVec::from([r(2), r(0), r(1)]);
     let (mut get, commands) = start(plan);
     assert_eq!(commands, [GetCommand::Ask(r(2), Want::Full)]);
     assert_eq!(get.answered(r(2), ReplicaAnswer::Full(Writes::of(&[]))), [GetCommand::Finish]);

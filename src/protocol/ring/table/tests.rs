@@ -12,7 +12,7 @@ fn raw(change: impl FnOnce(&mut Raw)) -> Raw {
 
 /// Encodes a possibly invalid table, and decodes it with validation.
 fn decode(raw: &Raw) -> Result<Table, String> {
-    let bytes = postcard::to_stdvec(raw).expect("encodes");
+    let bytes = postcard::to_vec(raw).expect("encodes");
     let json = serde_json::to_string(raw).expect("encodes");
     let from_json = serde_json::from_str(&json).map_err(|error| error.to_string());
     assert_eq!(postcard::from_bytes::<Table>(&bytes).ok(), from_json.as_ref().ok().cloned());
@@ -30,7 +30,7 @@ fn tables_round_trip_in_both_encodings() {
 #[test]
 fn a_large_table_takes_two_bytes_for_a_replica() {
     let table = compute(None, &equal_members(0..1_000, 3), 3, 4_096);
-    let bytes = postcard::to_stdvec(&table).expect("encodes");
+    let bytes = postcard::to_vec(&table).expect("encodes");
     assert!(bytes.len() <= 2 * 3 * 4_096 + 6 * 1_000, "{} bytes", bytes.len());
 }
 

@@ -28,7 +28,7 @@ fn file(level: i32, first: u8, last: u8) -> LiveFile {
 fn level(level: i32) -> impl Strategy<Value = Vec<LiveFile>> {
     let keys: Vec<u8> = (0..40).collect();
     subsequence(keys, 0..30).prop_map(move |keys| {
-        keys.chunks_exact(2).map(|ends| file(level, ends[0], ends[1])).collect()
+        keys.as_chunks().0.iter().map(|&[first, last]| file(level, first, last)).collect()
     })
 }
 

@@ -76,7 +76,7 @@ fn a_receipt_stores_no_paths_and_a_retry_gets_them() {
     let source =
         format!(r#"{{"increment": {{"/a/b": 1, "/a!": 2, "/{}": 3}}}}"#, "x".repeat(9_000));
     let first = bucket.send_named(1, None, vec![edit("k", &source)]);
-    assert!(postcard::to_stdvec(&bucket.rows[&RowName::Named(1)]).expect("encodes").len() < 100);
+    assert!(postcard::to_vec(&bucket.rows[&RowName::Named(1)]).expect("encodes").len() < 100);
     assert_eq!(bucket.send_named(1, None, vec![edit("k", &source)]), first);
 }
 
