@@ -1,7 +1,6 @@
 #!/bin/sh
 # Cargo's C++ compiler (.cargo/config.toml). It compiles RocksDB as a few large units: file by file, four fifths of the time
-# go into reading the same headers again. It does so only for Linux at opt-level 2. At opt-level 3, which is the profile
-# `dist`, it makes the binary link libstdc++ statically. All other calls pass unchanged.
+# go into reading the same headers again. It does so only for Linux at opt-level 2. All other calls pass unchanged.
 set -eu
 
 # Sets `unit` for a source file of RocksDB.
@@ -30,25 +29,12 @@ classify() {
     esac
 }
 
-# RocksDB's crate links with -lstdc++, and the linker searches the crate's OUT_DIR first. A linker script there redirects it
-# to the static library. Cargo's own settings can't depend on the profile, or on whether that library exists.
-link_libstdcxx_statically() {
-    [ "${CARGO_CFG_TARGET_ENV:-}" = gnu ] && [ -f "$("$compiler" -print-file-name=libstdc++.a)" ] || return 0
-    "$compiler" -x c -O2 -fPIC -c "$(dirname "$0")/arc4random.c" -o "$OUT_DIR/starling-arc4random.o"
-    echo 'INPUT(starling-arc4random.o libstdc++.a)' >"$OUT_DIR/libstdc++.so"
-}
-
 compiler=c++
 # Cross compilers have names such as aarch64-linux-gnu-g++.
 [ "${TARGET:-${HOST:-}}" = "${HOST:-}" ] || compiler="$(echo "$TARGET" | sed 's/-unknown//')-g++"
 
 case "${CARGO_CFG_TARGET_OS:-} ${OPT_LEVEL:-} $* " in
     "linux 2 "*" -c rocksdb/"*) ;;
-    # One file stands for the whole build.
-    "linux 3 "*" -c rocksdb/db/c.cc "*)
-        link_libstdcxx_statically
-        exec "$compiler" "$@"
-        ;;
     *) exec "$compiler" "$@" ;;
 esac
 
