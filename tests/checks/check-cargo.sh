@@ -14,22 +14,18 @@ WORK="$CARGO_TARGET_DIR/check-cargo"
 rm -rf "$WORK"
 
 # Crates of a git address and of this clone can have the same names in the target folder, and cargo never looks for changes
-# in the former. Each would be taken for a fresh build of the other. So cargo's records of the clone's crates are set aside.
-RECORDS="$CARGO_TARGET_DIR/debug/.fingerprint"
-mkdir -p "$RECORDS" "$WORK/records"
-find "$RECORDS" -maxdepth 1 -name 'starling-*' -exec mv {} "$WORK/records" \;
+# in the former. Each would be taken for a fresh build of the other. So the builds of the clone's crates are set aside.
+BUILDS="$CARGO_TARGET_DIR/debug/build"
+mkdir -p "$BUILDS" "$WORK/set-aside"
+find "$BUILDS" -maxdepth 1 -name 'starling*' -exec mv {} "$WORK/set-aside" \;
 
-# Deletes the records of this script's builds, and those of the clone's crates that they have overwritten.
 forget_builds_from_git() {
-    local record
-    for record in "$RECORDS"/starling-*; do
-        rm -rf "$record" "$WORK/records/$(basename "$record")"
-    done
+    rm -rf "$BUILDS"/starling*
 }
 
 clean_up() {
     forget_builds_from_git
-    find "$WORK/records" -mindepth 1 -maxdepth 1 -exec mv {} "$RECORDS" \;
+    find "$WORK/set-aside" -mindepth 1 -maxdepth 1 -exec mv {} "$BUILDS" \;
     rm -rf "$WORK"
 }
 trap clean_up EXIT
