@@ -45,6 +45,8 @@ lay_out() {
     mkdir -p "$1/bin" "$docs" "$share"/{bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
     # The symbols stay, so that backtraces and profiles have names.
     strip --strip-debug -o "$1/bin/starling" "$BINARY"
+    # conda-forge's GCC adds its own folder to the search path. On other machines, anybody might put libraries there.
+    patchelf --remove-rpath "$1/bin/starling"
     chmod 0755 "$1/bin/starling"
     install -D -m 0644 -t "$1/lib/systemd/system" "$ROOT"/deploy/systemd/{starling,starling-history}.service
     "$BINARY" completions bash >"$share/bash-completion/completions/starling"
@@ -71,7 +73,8 @@ make_tarball() {
 libraries() {
     # The tool insists on this file, but needs nothing from it.
     install -D /dev/null "$WORK/debian/control"
-    (cd "$WORK" && dpkg-shlibdeps -O "$TREE/usr/bin/starling") | sed 's/^shlibs:Depends=//'
+    # Debian's folder comes first, because this machine may load the libraries of another GCC, which belong to no package.
+    (cd "$WORK" && dpkg-shlibdeps -O "-l/usr/lib/$(dpkg-architecture -qDEB_HOST_MULTIARCH)" "$TREE/usr/bin/starling") | sed 's/^shlibs:Depends=//'
 }
 
 # changelog VERSION: the file that Debian's policy requires. The changes themselves are in CHANGELOG.md.
@@ -113,7 +116,8 @@ fi
 BINARY="$(realpath -m "$BINARY")"
 VERSION="$("$BINARY" --version </dev/null 2>/dev/null | sed -n 's/^starling //p')" || true
 [[ -n "$VERSION" ]] || die "$BINARY is not a binary of starling that runs on this machine"
-ensure_packages binutils python3
+require_python
+ensure_packages binutils patchelf
 ensure_rust
 
 mkdir -p "$FOLDER"

@@ -10,7 +10,7 @@ if [[ $# -ne 1 || ! -x "$1" ]]; then
     exit 2
 fi
 
-ensure_packages systemd-container
+ensure_packages patchelf systemd-container
 WORK="$(mktemp -d)"
 trap 'as_root rm -rf --one-file-system "$WORK"' EXIT
 SYSTEM="$WORK/system"
@@ -30,6 +30,7 @@ tar --extract --file "$WORK"/packages/*.tgz --directory "$FILES/npm" --strip-com
 tar --extract --file "$WORK"/packages/*.crate --directory "$FILES/crate" --strip-components 1
 python3 -m zipfile --extract "$WORK"/packages/*.whl "$FILES/wheel"
 cmp "$FILES"/{deb/usr,tarball}/bin/starling || die "the Debian package and the tarball have different binaries"
+[[ -z "$(patchelf --print-rpath "$FILES/tarball/bin/starling")" ]] || die "the binary searches a folder of this machine for libraries"
 for notices in "$FILES"/{deb/usr,tarball}/share/doc/starling/THIRD-PARTY-NOTICES; do
     grep -q '^  RocksDB ' "$notices" || die "$notices lacks RocksDB"
 done
