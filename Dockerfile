@@ -1,11 +1,13 @@
 # docs/install.md says how to build and run this image.
-ARG BASE=docker.io/library/debian:bookworm-slim
-ARG RUST=docker.io/library/rust:1-bookworm
+ARG BASE=docker.io/library/debian:trixie-slim
+ARG GCC=docker.io/library/gcc:16-trixie
+ARG PYTHON=docker.io/library/python:3.15-slim-trixie
+ARG RUST=docker.io/library/rust:1.100-slim-trixie
 
 # Everything except the binary.
 FROM ${BASE} AS runtime
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates curl libstdc++6 \
+    && apt-get install -y --no-install-recommends ca-certificates curl \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 10001 starling \
     && useradd --uid 10001 --gid 10001 --home-dir /var/lib/starling --shell /usr/sbin/nologin starling \
@@ -50,10 +52,18 @@ FROM runtime AS from-tarball
 COPY --from=unpacked /out/bin/ /usr/local/bin/
 COPY --from=unpacked /out/doc/ /usr/share/doc/starling/
 
-FROM ${RUST} AS build
-# RocksDB needs a C++ compiler, and libclang for its bindings. jemalloc needs make.
+FROM ${PYTHON} AS python
+FROM ${RUST} AS rust
+
+FROM ${GCC} AS build
+COPY --from=python /usr/local/ /usr/local/
+COPY --from=rust /usr/local/ /usr/local/
+ENV CARGO_HOME=/usr/local/cargo \
+    RUSTUP_HOME=/usr/local/rustup \
+    PATH=/usr/local/cargo/bin:$PATH
+# RocksDB needs libclang for its bindings. jemalloc needs make.
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends clang g++ libclang-dev make python3 \
+    && apt-get install -y --no-install-recommends clang libclang-dev make \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .

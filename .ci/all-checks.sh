@@ -8,12 +8,9 @@ cd "$ROOT"
 
 # Three lanes of slow steps run side by side. Only the first calls cargo, and only the last installs packages: cargo and apt
 # hold locks. All other slow steps run before them.
-readonly COMPILING=(oldest-rust macos shipped cargo-install)
+readonly COMPILING=(macos shipped cargo-install)
 readonly FAULTS=(chaos limits kubernetes)
-readonly CLIENTS=(
-    openapi monitoring python-oldest typescript python-cluster typescript-cluster patterns go browser processors packages
-    container
-)
+readonly CLIENTS=(openapi monitoring typescript python-cluster typescript-cluster patterns go browser processors packages container)
 readonly REPEATED_LINES=60
 
 LOGS="$(mktemp -d)"

@@ -32,7 +32,9 @@ esac
 
 ETCD="${ETCD:-etcd}"
 command -v "$ETCD" >/dev/null || die "etcd is not installed: install the package etcd-server, or set ETCD"
-ensure_packages curl gcc python3
+require_gcc
+require_python
+ensure_packages curl
 if [[ -z "${CLUSTER_BINARY:-}" ]]; then
     ensure_build_tools
     build dist

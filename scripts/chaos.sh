@@ -4,8 +4,7 @@ set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-command -v python3 >/dev/null || ensure_packages python3
-python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' || die "this script needs Python 3.11 or newer"
+require_python
 export PYTHONPATH="$ROOT/scripts" PYTHONDONTWRITEBYTECODE=1
 
 # Help and wrong arguments must not wait for a build.

@@ -12,7 +12,7 @@ Usage: scripts/example.sh NAME [NODE...]
 
 Runs examples/NAME.py, one of: $(names)
 NODE is the URL of a node; without any, the cluster that scripts/cluster.sh has started.
-It needs Python 3.9 or newer. Installs clients/python into .starling/python in the clone, once.
+It needs Python $PYTHON_VERSION or newer. Installs clients/python into .starling/python in the clone, once.
 USAGE
 }
 
@@ -21,13 +21,9 @@ names() { (cd "$ROOT/examples" && printf '%s\n' *.py) | sed 's/\.py$//' | paste 
 # Creates the virtual environment, unless this clone already has one.
 ensure_client() {
     "$VENV/bin/python" -c 'import starling' 2>/dev/null && return
-    rm -rf "$VENV"
+    require_python
     say "installing clients/python into $VENV" >&2
-    python3 -m venv "$VENV" 2>/dev/null || {
-        rm -rf "$VENV"
-        ensure_packages python3-venv
-        python3 -m venv "$VENV"
-    }
+    python3 -m venv --clear "$VENV"
     "$VENV/bin/pip" install --quiet --disable-pip-version-check --editable "$ROOT/clients/python"
 }
 

@@ -11,9 +11,10 @@ export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$CACHE_DIR/target}"
 TOOLS_DIR="$CACHE_DIR/tools"
 export PATH="/usr/lib/ccache:$TOOLS_DIR/bin:$HOME/.cargo/bin:$PATH"
 
-# RocksDB needs a C++ compiler, and libclang for its bindings. jemalloc needs make. With ccache, all profiles share one
-# build of RocksDB.
-readonly BUILD_PACKAGES=(g++ make clang libclang-dev ccache pkg-config curl git ca-certificates python3)
+# The scripts need these versions, or newer ones. Debian's packages are older. Cargo.toml has the version of Rust.
+readonly GCC_VERSION=16 PYTHON_VERSION=3.15 NODE_VERSION=26 GO_VERSION=1.27
+# RocksDB needs libclang for its bindings. jemalloc needs make. With ccache, all profiles share one build of RocksDB.
+readonly BUILD_PACKAGES=(make clang libclang-dev ccache pkg-config curl git ca-certificates)
 # The memory that a compiler needs for a large crate, or for a unit of RocksDB.
 readonly JOB_MIB=2200
 # The glibc version of RHEL 9, the oldest system that the packages support.
@@ -61,13 +62,10 @@ missing_tool_of() {
     local tool="$1"
     case "$1" in
         libclang-dev) has_libclang || say libclang ;;
-        python3-venv) python3 -c 'import ensurepip, venv' 2>/dev/null || say "the module venv of Python" ;;
         # Certificates come with curl. A build works without the other two.
         ca-certificates | ccache | pkg-config) ;;
         *)
             case "$1" in
-                gcc) tool=cc ;;
-                g++) tool=c++ ;;
                 binutils) tool="strip" ;;
                 chromium-driver) tool=chromedriver ;;
                 dpkg-dev) tool=dpkg-shlibdeps ;;
@@ -139,6 +137,25 @@ version_at_least() {
     [[ "$(printf '%s\n%s\n' "$2" "$1" | sort -V | head -n1)" == "$2" ]]
 }
 
+# require_version NAME WANTED COMMAND...: ends the script unless the first number that the command prints is at least WANTED.
+require_version() {
+    local found problem
+    found="$("${@:3}" 2>/dev/null | grep -o -E '[0-9]+(\.[0-9]+)*' | sed -n 1p)" || true
+    if [[ -z "$found" ]]; then
+        problem="there is no working $3 on the PATH"
+    elif ! version_at_least "$found" "$2"; then
+        problem="$3 is version $found"
+    else
+        return 0
+    fi
+    die "this needs $1 $2 or newer, but $problem. To get it, see \"Build from source\" in docs/install.md"
+}
+
+require_gcc() { require_version GCC "$GCC_VERSION" c++ -dumpversion; }
+require_python() { require_version Python "$PYTHON_VERSION" python3 --version; }
+require_node() { require_version Node.js "$NODE_VERSION" node --version; }
+require_go() { require_version Go "$GO_VERSION" go version; }
+
 wanted_rust() {
     sed -n 's/^rust-version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml"
 }
@@ -209,6 +226,10 @@ choose_jobs() {
 }
 
 ensure_build_tools() {
+    require_gcc
+    # The linker would report this only at the end of the build.
+    [[ -f "$(c++ -print-file-name=libstdc++.a)" ]] || die "GCC lacks libstdc++.a: install it. Fedora and RHEL call the package libstdc++-static"
+    require_python
     ensure_packages "${BUILD_PACKAGES[@]}"
     ensure_rust
     choose_jobs /
@@ -250,12 +271,12 @@ is_portable() {
     headers="$(objdump -p "$1")" || die "can't read the headers of $1"
     glibc="$(sed -n 's/GLIBC_ABI_DT_RELR/GLIBC_2.36/; s/.* GLIBC_\([0-9.]*\)$/\1/p' <<<"$headers" | sort -V | tail -n1)"
     if ! version_at_least "$OLDEST_GLIBC" "$glibc"; then
-        say "warning: this binary needs glibc $glibc, so it does not start on RHEL 9, which has $OLDEST_GLIBC. Build it on Debian 12" >&2
+        say "warning: this binary needs glibc $glibc, so it does not start on RHEL 9, which has $OLDEST_GLIBC." \
+            "Build it with the GCC of \"Build from source\" in docs/install.md" >&2
         status=1
     fi
     if grep -q 'NEEDED *libstdc++' <<<"$headers"; then
-        say "warning: this binary needs a shared libstdc++, so it may not start on older systems. A clean build with the profile" \
-            "\"dist\" links it statically, if libstdc++.a is installed and CXX is not set" >&2
+        say "warning: this binary needs a shared libstdc++, so it may not start on older systems. Build it in a clone" >&2
         status=1
     fi
     return $status

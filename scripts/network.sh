@@ -28,7 +28,7 @@ ensure_relay() {
     done
     if [[ -z "$is_running" ]]; then
         [[ ${#lacking[@]} -gt 0 ]] || die "no node is running; start them with: $SELF up"
-        command -v python3 >/dev/null || die "this fault needs python3"
+        require_python
         [[ ! -S "$DIR/relay" ]] || was_lost=1
         find_binary
         build_disk_library

@@ -8,8 +8,8 @@ if [[ $# -ne 1 || "$1" == -* ]]; then
     say "Usage: scripts/package-clients.sh FOLDER" >&2
     exit 2
 fi
-command -v npm >/dev/null || die "the TypeScript client needs npm: install Node.js 20 or newer"
-python3 -c 'import ensurepip' 2>/dev/null || ensure_packages python3 python3-venv
+require_node
+require_python
 ensure_rust
 
 mkdir -p "$1"

@@ -120,7 +120,7 @@ sites_up() {
         esac
         shift
     done
-    command -v python3 >/dev/null || die "sites need python3"
+    require_python
     has_sites || make_sites "$list" "${n:-3}"
     [[ -z "$list" || "$list" == "$(sites | paste -sd ,)" ]] ||
         die "$DIR holds the sites $(sites | paste -sd ,); start them with: $SELF up"

@@ -27,6 +27,7 @@ upgrade() {
     esac
     [[ $# -eq 1 ]] || die "it takes one binary"
     [[ -x "$1" && ! -d "$1" ]] || die "$1 is not an executable"
+    require_python
     check_place
     ! has_sites || die "$DIR holds several sites; upgrade each one, with its folder in CLUSTER_DIR"
     check_cluster

@@ -14,18 +14,30 @@ permissions:
 
 env:
   # Lints and counts of instructions change with the compiler.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 
 jobs:
   checks:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
-      - name: Install the compiler
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
+      - uses: actions/setup-go@v7
+        with:
+          go-version-file: examples/go/go.mod
+          cache: false
+      - uses: mamba-org/setup-micromamba@v3
+      # With this sysroot, the binary also starts in the fresh Debian 12 of the steps `packages` and `container`.
+      - name: Install GCC and Python
+        run: |
+          micromamba create --yes --prefix "$RUNNER_TEMP/tools" --channel conda-forge gxx=16 sysroot_linux-64=2.34 python=3.15
+          echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
+      - name: Install Rust
         run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - name: Check a pull request
         if: github.event_name == 'pull_request'

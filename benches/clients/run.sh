@@ -6,6 +6,8 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
 [[ -x "${1:-}" ]] || die "name a starling binary: benches/clients/run.sh BINARY"
+require_node
+require_python
 command -v redis-server >/dev/null || die "this benchmark needs redis-server on the PATH"
 
 PROJECT="$(mktemp -d)"

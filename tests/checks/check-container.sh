@@ -94,7 +94,7 @@ run_pods() {
 build_image() {
     tar --create --directory "$WORK/debian" . | podman import --quiet - localhost/debian
     rm -r --one-file-system "$WORK/debian"
-    # Like Docker without BuildKit, run every stage above the target. The build fails if one of them uses the image RUST.
+    # Like Docker without BuildKit, run every stage above the target. The build fails if one of them uses a compiler's image.
     podman build --format docker --network host --pull-never --layers=false --skip-unused-stages=false \
         --build-arg BASE=localhost/debian --target from-tarball --tag starling --file "$ROOT/Dockerfile" "$WORK/context"
 }

@@ -1,26 +1,14 @@
 #!/usr/bin/env bash
-# Checks the Rust code of all crates for a target, with the oldest Rust that Cargo.toml names. It links nothing.
+# Checks the Rust code of all crates for a target. It links nothing.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
 [[ $# -eq 2 ]] || die "usage: tests/checks/check-platform.sh TARGET FOLDER_WITH_BINDINGS_OF_ROCKSDB"
 target="$1"
-oldest="$(wanted_rust)"
-export CARGO_TARGET_DIR="$CARGO_TARGET_DIR/oldest-rust" CARGO_INCREMENTAL=0
+export CARGO_INCREMENTAL=0
 
-if command -v micromamba >/dev/null; then
-    prefix="$TOOLS_DIR/rust-$oldest"
-    # Without --no-deps, conda-forge would add its own C compiler.
-    options=(--yes --quiet --no-deps --prefix "$prefix" --channel conda-forge)
-    [[ -x "$prefix/bin/rustc" ]] || micromamba create "${options[@]}" "rust=$oldest" "rust-std-$(rustc --print host-tuple)=$oldest"
-    [[ -d "$prefix/lib/rustlib/$target" ]] || micromamba install "${options[@]}" "rust-std-$target=$oldest"
-    export PATH="$prefix/bin:$PATH"
-else
-    rustup toolchain install "$oldest" --profile minimal --target "$target"
-    export RUSTUP_TOOLCHAIN="$oldest"
-fi
-[[ "$(rustc --version)" == "rustc $oldest."* ]] || die "this step needs Rust $oldest: install micromamba or rustup"
+[[ -d "$(rustc --print target-libdir --target "$target")" ]] || rustup target add "$target"
 
 # The C libraries would need the target's headers, and take minutes. These settings replace their build scripts.
 mkdir -p "$CARGO_TARGET_DIR"

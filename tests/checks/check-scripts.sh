@@ -39,6 +39,12 @@ with_old_rust() {
 expect 0 "installing Rust (at least $(wanted_rust))" with_old_rust
 expect 0 '' with_old_rust
 
+# Versions are compared as numbers, whatever text is around them.
+expect 0 '' require_version Go 1.27 echo 'go version go1.27.5 linux/amd64'
+expect 0 '' require_version Rust 1.99 echo 1.100
+expect 1 '*needs Python 3.15 or newer, but echo is version 3.9.2.*' require_version Python 3.15 echo 'Python 3.9.2'
+expect 1 '*needs Node.js 26 or newer, but there is no working missing-node on the PATH*' require_version Node.js 26 missing-node
+
 # jobs_with AVAILABLE_MIB GROUP FILE LIMIT: the jobs on a machine with 8 cores, and this file of a control group.
 # shellcheck disable=SC2317 # choose_jobs calls nproc
 jobs_with() {
@@ -65,21 +71,6 @@ git -C "$ROOT" -c core.autocrlf=true checkout-index --all --prefix "$WORK/window
 git -C "$ROOT" -c core.autocrlf=false checkout-index --all --prefix "$WORK/linux/"
 expect 0 '' diff --recursive --brief "$WORK"/{windows,linux}
 rm -r "$WORK"/{windows,linux}
-
-# link_as OPT_LEVEL: compiles and links a C++ program as cargo does RocksDB, runs it, and checks what it needs.
-link_as() (
-    export CARGO_CFG_TARGET_OS=linux CARGO_CFG_TARGET_ENV=gnu OPT_LEVEL="$1" OUT_DIR="$WORK/linked-$1"
-    mkdir -p "$OUT_DIR/rocksdb/db"
-    cd "$OUT_DIR"
-    say '#include <random>'$'\n''int main() { std::random_device()(); }' >rocksdb/db/c.cc
-    "$ROOT/scripts/cxx.sh" -o c.o -c rocksdb/db/c.cc && cc c.o -L . -lstdc++ -o program && ./program && is_portable program
-)
-ensure_packages g++
-expect 1 '*needs a shared libstdc++*' link_as 0
-# On a newer system, libstdc++.a needs more of its glibc.
-if version_at_least 2.36 "$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)"; then
-    expect 0 '' link_as 3
-fi
 
 # release_with HEADERS TEST_STATUS ARGUMENT...: runs a copy of release-files.sh that builds nothing, and lists its folder.
 # HEADERS is the output of objdump for the binary.
@@ -112,7 +103,7 @@ cp "$ROOT"/scripts/{release,lib}.sh "$WORK/guided/scripts"
 ln -s "$(type -P true)" "$WORK/guided/scripts/training-load.sh"
 say "CACHE_DIR=$WORK/guided; ensure_build_tools() { :; }; rustc() { :; }; cargo() { printenv RUSTFLAGS; }" >>"$WORK/guided/scripts/lib.sh"
 expect 0 '*-Cprofile-generate=*-Cprofile-use=*' env RUSTFLAGS= LLVM_PROFDATA="$(type -P true)" "$WORK/guided/scripts/release.sh"
-rm -rf "$WORK"/{guided,linked-*,tmp.*}
+rm -rf "$WORK"/{guided,tmp.*}
 
 # A copy of test.sh, with steps that take no time.
 mkdir -p "$WORK/scripts" "$WORK/tests/checks"
@@ -180,19 +171,27 @@ expect 0 "$(in_copy rev-parse HEAD)" git -C "$CHECKOUT" rev-parse HEAD
 expect 0 '' find "$CHECKOUT/.ci" -type f -newer "$WORK/before"
 
 # A run keeps the dependencies, and the crates of earlier runs. It forgets the crates that another clone may have built.
-RECORDS="$CARGO_TARGET_DIR/release/.fingerprint"
-mkdir -p "$RECORDS"/{starling-kept,starling-rebuilt,tokio}
-touch -d '2 hours ago' "$RECORDS"/starling-*
-touch "$RECORDS/starling-rebuilt/invoked.timestamp"
-touch -d '1 hour ago' "$CARGO_TARGET_DIR/last-ci-run"
+# Cargo itself builds them here, because the layout of its target folder can change.
+for crate in starling starling-kept tokio; do
+    cargo new --quiet --lib --vcs none "$WORK/crates/$crate"
+done
+# Builds the crates, and prints those that cargo had to compile.
+compiled() {
+    for crate in starling starling-kept tokio; do
+        (cd "$WORK/crates/$crate" && cargo build --color never 2>&1) | awk '$1 == "Compiling" { print $2 }'
+    done
+}
+expect 0 $'starling\nstarling-kept\ntokio' compiled
+touch "$CARGO_TARGET_DIR/last-ci-run" "$WORK/crates"/{starling,tokio}/src/lib.rs
+expect 0 $'starling\ntokio' compiled
 expect 0 '*all steps passed*' "$WORK/.ci/run" format
-expect 0 $'starling-kept\ntokio' ls "$RECORDS"
+expect 0 starling compiled
 rm "$CARGO_TARGET_DIR/last-ci-run"
 expect 0 '*all steps passed*' "$WORK/.ci/run" format
-expect 0 tokio ls "$RECORDS"
+expect 0 $'starling\nstarling-kept' compiled
 
 mkdir "$WORK/bin"
-ln -s "$(type -P true)" "$WORK/bin/c++"
+ln -s "$(type -P true)" "$WORK/bin/strip"
 without_apt() { PATH="$WORK/bin" ensure_packages "$@"; }
-expect 0 '' without_apt g++ ca-certificates
-expect 1 '*lacks: make, git. It has no apt*' without_apt g++ make ccache git
+expect 0 '' without_apt binutils ca-certificates
+expect 1 '*lacks: make, git. It has no apt*' without_apt binutils make ccache git

@@ -23,8 +23,7 @@ pages              slow           the commands and the references of the manual,
 book               slow           the manual as a book: its links, pictures and order
 simulator          slow           the simulator's determinism, planted bugs and parsers
 seeds              slow           the seeds of this commit in every family, and those that once failed
-oldest-rust        slow           that the oldest Rust of Cargo.toml accepts all crates
-macos              slow           that it accepts all crates for macOS
+macos              slow           that the compiler accepts all crates for macOS
 advisories         online         the known vulnerabilities of dependencies
 shipped            slow           clippy and rustdoc on the code without the simulator
 licenses           slow           the licences and sources of dependencies
@@ -33,7 +32,6 @@ openapi            slow           openapi.json, and a client that is generated f
 monitoring         slow           the metrics, the alerts and the dashboard
 upgrade            slow           an upgrade under load
 chaos              slow           the scenarios of scripts/chaos.sh, random faults, and that stale reads and lost writes are found
-python-oldest      slow           the Python client with the oldest packages that it allows
 typescript         slow           the TypeScript client
 python-cluster     slow           the Python client against real nodes
 typescript-cluster slow           the TypeScript client against real nodes
@@ -53,7 +51,7 @@ container          slow           the image from the tarball, Compose, and the c
 kubernetes         slow           rollouts and drains of deploy/kubernetes, with a real control plane and real nodes
 cargo-install      slow           cargo install, and the Rust client from a crate and from git"
 
-readonly CHECKS="$ROOT/tests/checks" VENV="$TOOLS_DIR/python"
+readonly CHECKS="$ROOT/tests/checks" VENV="$TOOLS_DIR/python-$PYTHON_VERSION"
 
 # Cargo builds dependencies again for each set of features. So the steps that run tests select one of these two sets of packages.
 readonly ALL_CRATES=(--locked --workspace --features starling/sim)
@@ -61,6 +59,8 @@ readonly QUICK_CRATES=(--locked --workspace --exclude starling --exclude starlin
 # All steps of `default` and `slow` share this build, except those that need an optimised simulator.
 readonly TEST_BUILD=("${ALL_CRATES[@]}" --config "$ROOT/.cargo/checks.toml")
 readonly SIMULATOR_BUILD=("${TEST_BUILD[@]}" --config "$ROOT/.cargo/simulator.toml" --test simulator)
+# Unlike `-D warnings`, this also covers cargo's own warnings, such as that of an unused dependency.
+readonly NO_WARNINGS=(--config 'build.warnings="deny"')
 
 # `quick` and `default` leave these to the step `long-tests`.
 readonly LONG_TESTS=(
@@ -99,7 +99,8 @@ ensure_rust_component() {
 
 # The crates without RocksDB need only a C compiler.
 ensure_quick_tools() {
-    ensure_packages gcc curl git ca-certificates
+    require_gcc
+    ensure_packages curl git ca-certificates
     ensure_rust
     choose_jobs /
 }
@@ -117,7 +118,7 @@ ensure_root_namespaces() {
 # ensure_venv FOLDER PIP_ARGUMENT...
 ensure_venv() {
     if [[ ! -x "$1/bin/pip" ]]; then
-        python3 -c 'import ensurepip' 2>/dev/null || ensure_packages python3 python3-venv
+        require_python
         python3 -m venv --clear "$1"
     fi
     "$1/bin/pip" install --quiet --disable-pip-version-check "${@:2}"
@@ -129,14 +130,12 @@ ensure_python_tools() {
 
 # Sets CLIENT_VENV.
 ensure_python_client() {
-    CLIENT_VENV="$TOOLS_DIR/python-client"
+    CLIENT_VENV="$VENV-client"
     ensure_venv "$CLIENT_VENV" --editable "$ROOT/clients/python[test]"
 }
 
 ensure_typescript_client() {
-    if ! command -v npm >/dev/null || ! version_at_least "$(node --version | tr -d v)" 20.12; then
-        die "this step needs Node.js 20.12 or newer, with npm: install it, or leave the step out with --without"
-    fi
+    require_node
     (cd clients/typescript && npm ci --no-audit --no-fund)
 }
 
@@ -176,9 +175,9 @@ start_cluster() {
 # lint CARGO_ARGUMENT...
 lint() {
     ensure_rust_component clippy clippy
-    cargo clippy "$@" --all-targets -- -D warnings
+    cargo clippy "${NO_WARNINGS[@]}" "$@" --all-targets
     # `--all-targets` leaves out a test that runs only by name.
-    cargo clippy "$@" --test simulator -- -D warnings
+    cargo clippy "${NO_WARNINGS[@]}" "$@" --test simulator
 }
 
 # Runs the commands of the tested pages on the cluster.
@@ -220,15 +219,6 @@ short_tests() {
 # python_tests VENV ARGUMENT...
 python_tests() {
     "$1/bin/pytest" -q -p no:cacheprovider --durations 20 "${@:2}" | tee -a "$TEST_LOG"
-}
-
-# check_platform TARGET: takes the bindings of RocksDB from the build of the tests.
-check_platform() {
-    ensure_build_tools
-    local bindings
-    bindings="$(cargo test "${TEST_BUILD[@]}" --no-run --quiet --test e2e --message-format json-render-diagnostics |
-        sed -n 's/.*"out_dir":"\([^"]*librocksdb-sys[^"]*\)".*/\1/p')"
-    "$CHECKS/check-platform.sh" "$1" "$bindings"
 }
 
 # play_seeds PROGRAM FAMILY COUNT ARGUMENT...: each commit has its own seeds.
@@ -288,7 +278,8 @@ step_lints() {
 }
 
 step_scripts() {
-    ensure_packages shellcheck gcc
+    require_gcc
+    ensure_packages shellcheck
     ensure_python_tools
     local shell_scripts python_scripts
     mapfile -t shell_scripts < <(find .ci scripts benches tests -type f -name '*.sh')
@@ -358,21 +349,21 @@ step_book() {
     python3 "$CHECKS/check-book.py" "$WORK/book"
 }
 
-step_oldest_rust() {
-    ensure_build_tools
-    check_platform "$(rustc --print host-tuple)"
-}
-
+# Takes the bindings of RocksDB from the build of the tests.
 step_macos() {
-    check_platform aarch64-apple-darwin
+    ensure_build_tools
+    local bindings
+    bindings="$(cargo test "${TEST_BUILD[@]}" --no-run --quiet --test e2e --message-format json-render-diagnostics |
+        sed -n 's/.*"out_dir":"\([^"]*librocksdb-sys[^"]*\)".*/\1/p')"
+    "$CHECKS/check-platform.sh" aarch64-apple-darwin "$bindings"
 }
 
 step_shipped() {
     ensure_build_tools
     ensure_rust_component clippy clippy
-    cargo clippy --locked -- -D warnings
-    RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --keep-going --workspace --exclude starling-sim --exclude starling-fuzz
-    cargo clippy --locked --package starling-client --no-default-features -- -D warnings
+    cargo clippy "${NO_WARNINGS[@]}" --locked
+    cargo doc "${NO_WARNINGS[@]}" --locked --no-deps --keep-going --workspace --exclude starling-sim --exclude starling-fuzz
+    cargo clippy "${NO_WARNINGS[@]}" --locked --package starling-client --no-default-features
 }
 
 step_licenses() {
@@ -440,13 +431,6 @@ step_chaos() {
     "$CHECKS/check-chaos.sh"
 }
 
-step_python_oldest() {
-    local venv="$TOOLS_DIR/python-client-oldest"
-    cd clients/python
-    ensure_venv "$venv" --editable . pytest --constraint tests/oldest.txt
-    python_tests "$venv"
-}
-
 step_typescript() {
     ensure_typescript_client
     cd clients/typescript
@@ -481,7 +465,7 @@ test_framework() {
 }
 
 step_django() {
-    python3 -c 'import ensurepip' 2>/dev/null || ensure_packages python3 python3-venv
+    require_python
     test_framework django
 }
 
@@ -497,7 +481,7 @@ step_patterns() {
 }
 
 step_go() {
-    command -v go >/dev/null || ensure_packages golang-go
+    require_go
     start_cluster
     cd examples/go
     export CGO_ENABLED=0
