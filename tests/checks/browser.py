@@ -169,7 +169,7 @@ class Browser:
 
     def complaints(self) -> list[str]:
         """The console's messages since the last call, without the browser's own pages."""
-        said = [str(entry["message"]) for entry in self.driver.get_log("browser")]  # type: ignore[no-untyped-call]
+        said = [str(entry["message"]) for entry in self.driver.get_log("browser")]
         return [message for message in said if not message.startswith("chrome://")]
 
     def save(self, path: Path) -> None:

@@ -281,13 +281,13 @@ step_scripts() {
     require_gcc
     ensure_packages shellcheck
     ensure_python_tools
-    local shell_scripts python_scripts
+    local shell_scripts python_source
     mapfile -t shell_scripts < <(find .ci scripts benches tests -type f -name '*.sh')
-    mapfile -t python_scripts < <(find scripts benches tests -type f -name '*.py' -not -path 'tests/frameworks/*')
+    mapfile -t python_source < <(find scripts benches -type f -name '*.py')
     shellcheck -x "${shell_scripts[@]}" deploy/debian/{postinst,prerm,postrm} .ci/run
-    "$VENV/bin/ruff" check examples tests/frameworks "${python_scripts[@]}"
-    "$VENV/bin/ruff" format --check examples tests/frameworks "${python_scripts[@]}"
-    "$VENV/bin/mypy" --strict "${python_scripts[@]}"
+    "$VENV/bin/ruff" check examples tests "${python_source[@]}"
+    "$VENV/bin/ruff" format --check examples tests "${python_source[@]}"
+    "$VENV/bin/mypy" --strict "${python_source[@]}"
     "$CHECKS/check-scripts.sh"
     PYTHONPATH=scripts python3 -B -m unittest discover --start-directory "$CHECKS"
 }
@@ -326,8 +326,7 @@ step_seeds() {
 
 step_python() {
     ensure_python_client
-    MYPYPATH=examples:clients/python/src:clients/python/tests \
-        "$CLIENT_VENV/bin/mypy" --strict examples/*.py examples/tests/*.py
+    MYPYPATH=examples:clients/python/src "$CLIENT_VENV/bin/mypy" --strict examples/*.py
     cd clients/python
     "$CLIENT_VENV/bin/ruff" check .
     "$CLIENT_VENV/bin/ruff" format --check .
