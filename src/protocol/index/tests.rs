@@ -231,6 +231,7 @@ fn values_have_the_terms_that_the_manual_says() {
         (r#"{"a": [2, 1, 2, null, [3], {}], "b": [5]}"#, &["[1, null]", "[2, null]"]),
         (r#"{"a": 1, "b": [[], 5]}"#, &["[1, null]", "[1, 5]"]),
         (r#"{"a": 1, "\u0061": 2, "\ud800": "\ud800"}"#, &["[2, null]"]),
+        (r#"{"a": 1, "b": {"$serde_json::private::RawValue": 2}}"#, &["[1, null]"]),
         ("\u{feff} {\"a\": 1}\r\n", &["[1, null]"]),
         (r#"{"a": 1} x"#, &[]),
         ("7", &[]),

@@ -21,6 +21,13 @@ fn json_is_canonical_and_numbers_stay_as_written() {
     );
 }
 
+/// From release 1.0.157 on, serde_json rejects this name. Stored documents may have it.
+#[test]
+fn a_field_may_have_the_name_that_serde_json_uses_internally() {
+    let after = edited(r#"{"$serde_json::private::RawValue":1}"#, r#"{"set": {"/n": 2}}"#);
+    assert_eq!(after.as_deref(), Ok(r#"{"$serde_json::private::RawValue":1,"n":2}"#));
+}
+
 #[test]
 fn a_byte_order_mark_and_half_a_surrogate_pair_are_accepted_from_feature_level_4_on() {
     let set = r#"{"set": {"/n": 1}}"#;
