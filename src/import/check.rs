@@ -132,7 +132,8 @@ impl Limits {
 
 /// Checks the fields that must be valid as HTTP headers.
 fn check_head(version: &Entry) -> anyhow::Result<()> {
-    let is_header = |text: &str| HeaderValue::from_str(text.trim_matches([' ', '\t'])).is_ok();
+    let is_header =
+        |text: &str| HeaderValue::from_bytes(text.trim_matches([' ', '\t']).as_bytes()).is_ok();
     for (name, text) in
         [("content_type", &version.content_type), ("content_encoding", &version.content_encoding)]
     {

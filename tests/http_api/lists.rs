@@ -57,7 +57,7 @@ async fn a_page_shows_all_that_a_get_shows() {
     let versions = json!([
         {
             "version": VERSION_1, "deleted": false, "content_type": "image/jpeg", "content_encoding": "gzip",
-            "meta": {"colour": "red"}, "modified": modified, "value": "anBlZw==",
+            "meta": {"colour": "ros\u{e9}"}, "modified": modified, "value": "anBlZw==",
         },
         {
             "version": VERSION_2, "deleted": true, "content_type": null, "content_encoding": null, "meta": {},

@@ -109,7 +109,7 @@ pub fn siblings_of(body: &'static [u8]) -> Vec<Version> {
     let full = Value {
         content_type: Some(Text::from("image/jpeg")),
         content_encoding: Some(Text::from("gzip")),
-        meta: vec![(Text::from("colour"), Text::from("red"))],
+        meta: vec![(Text::from("colour"), Text::from("ros\u{e9}"))],
         body: bytes::Bytes::from_static(body),
     };
     vec![version(1, Content::Value(full)), version(2, Content::Tombstone)]

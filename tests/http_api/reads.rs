@@ -25,7 +25,7 @@ async fn one_value_is_200_as_stored() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let stored = Value {
-        content_type: Some(Text::from("text/x; charset=utf-8")),
+        content_type: Some(Text::from("text/x; title=caf\u{e9}")),
         content_encoding: Some(Text::from("br")),
         meta: vec![(Text::from("owner"), Text::from("Zo\u{eb}"))],
         ..value(&b"\0raw\xff"[..])
@@ -41,7 +41,7 @@ async fn one_value_is_200_as_stored() {
         let etag = format!("\"{SET}\"");
         for (name, value) in [
             ("content-length", "5"),
-            ("content-type", "text/x; charset=utf-8"),
+            ("content-type", "text/x; title=caf\u{e9}"),
             ("content-encoding", "br"),
             ("starling-meta-owner", "Zo\u{eb}"),
             ("starling-version", VERSION_1),
@@ -102,7 +102,7 @@ async fn siblings_are_300_as_json() {
         serde_json::json!({"context": "a-context-token-made-up", "siblings": [
             {
                 "version": VERSION_1, "deleted": false, "content_type": "image/jpeg",
-                "content_encoding": "gzip", "meta": {"colour": "red"},
+                "content_encoding": "gzip", "meta": {"colour": "ros\u{e9}"},
                 "modified": "1994-11-06T08:49:37.042Z", "value": value
             },
             {
@@ -135,7 +135,7 @@ async fn siblings_are_300_as_multipart_where_that_is_wanted() {
         "Content-Type: image/jpeg",
         &format!("Starling-Version: {VERSION_1}"),
         "Content-Encoding: gzip",
-        "Starling-Meta-colour: red",
+        "Starling-Meta-colour: ros\u{e9}",
     ] {
         assert!(full.lines().any(|got| got == line), "{line} in {full}");
     }

@@ -74,7 +74,7 @@ impl Content {
 
 /// Rejects text that would not survive a round trip through an HTTP header.
 fn header_text(name: &str, text: String) -> Result<String, Error> {
-    if HeaderValue::from_str(&text).is_ok() && text.trim_matches([' ', '\t']) == text {
+    if HeaderValue::from_bytes(text.as_bytes()).is_ok() && text.trim_matches([' ', '\t']) == text {
         return Ok(text);
     }
     Err(Error::Invalid(format!("{name} has a control character, or a space at its start or end")))

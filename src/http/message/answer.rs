@@ -305,7 +305,7 @@ pub fn protect(headers: &mut HeaderMap) {
 
 /// A header value that the node generated, such as a token or a name. These are always ASCII.
 pub fn text(text: &str) -> HeaderValue {
-    HeaderValue::from_str(text).expect("generated header values are ASCII")
+    HeaderValue::from_bytes(text.as_bytes()).expect("generated header values are ASCII")
 }
 
 /// Like [`text`], but concatenates parts. This is twice as fast as formatting, and each key response has several such
@@ -316,11 +316,11 @@ fn joined(parts: &[&str]) -> HeaderValue {
     HeaderValue::from_maybe_shared(Bytes::from(bytes)).expect("generated header values are ASCII")
 }
 
-/// Formats a number. Avoids `HeaderValue::from`, which allocates twice.
+/// Formats a number. The most common one needs no allocation.
 pub fn number(number: u64) -> HeaderValue {
-    match number.format_into(&mut NumBuffer::new()) {
-        "1" => HeaderValue::from_static("1"),
-        digits => text(digits),
+    match number {
+        1 => HeaderValue::from_static("1"),
+        _ => HeaderValue::from(number),
     }
 }
 

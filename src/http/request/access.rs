@@ -374,7 +374,9 @@ mod tests {
     #[test]
     fn only_bearer_tokens_are_read() {
         let token = format!("starling_00000000000000ab_{}", "07".repeat(32));
-        let read = |text: &str| bearer(&HeaderValue::from_str(text).expect("a header")).is_some();
+        let read = |text: &str| {
+            bearer(&HeaderValue::from_bytes(text.as_bytes()).expect("a header")).is_some()
+        };
         assert!(read(&format!("Bearer {token}")) && read(&format!("bearer  {token}")));
         for wrong in [token.clone(), format!("Basic {token}"), "Bearer".into(), "Bearer x".into()] {
             assert!(!read(&wrong), "{wrong}");

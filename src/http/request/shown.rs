@@ -75,7 +75,8 @@ mod tests {
     fn each_header_has_its_own_token() {
         let shown = Shown::default();
         let header = |id: u8| format!("Bearer starling_00000000000000{id:02x}_{}", "07".repeat(32));
-        let read = |text: &str| shown.token(&HeaderValue::from_str(text).expect("a header"));
+        let read =
+            |text: &str| shown.token(&HeaderValue::from_bytes(text.as_bytes()).expect("a header"));
         let id = |number: u8| read(&header(number)).expect("a token").id().get();
         assert_eq!([id(1), id(1), id(2), id(1)], [1, 1, 2, 1]);
         let (one, again) = (read(&header(3)), read(&header(3)));

@@ -111,7 +111,7 @@ pub fn answer<B>(request: &Request<B>, versions: MessageVersions) -> (Response<F
         let text = "speaks only other versions of the messages\n";
         let mut response = refusal(StatusCode::UPGRADE_REQUIRED, text);
         response.headers_mut().insert(UPGRADE, PROTOCOL);
-        let mine = HeaderValue::from_str(&versions.to_string()).expect("plain ASCII");
+        let mine = HeaderValue::from_bytes(versions.to_string().as_bytes()).expect("plain ASCII");
         response.headers_mut().insert(VERSIONS, mine);
         return (response, false);
     };

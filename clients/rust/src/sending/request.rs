@@ -147,5 +147,5 @@ pub(crate) fn new_write_id() -> String {
 }
 
 pub(crate) fn hex_value(id: &str) -> HeaderValue {
-    HeaderValue::from_str(id).expect("hex digits can be sent")
+    HeaderValue::from_bytes(id.as_bytes()).expect("hex digits can be sent")
 }

@@ -355,7 +355,7 @@ pub(super) fn path(operation: &Operation<'_>) -> Result<KeyPath, Failure> {
 /// Trims a text, and checks that it is a valid header value.
 fn header_text<'a>(name: &str, text: Option<&'a str>) -> Result<Option<&'a str>, Failure> {
     let text = text.map(|text| text.trim_matches([' ', '\t']));
-    if text.is_some_and(|text| HeaderValue::from_str(text).is_err()) {
+    if text.is_some_and(|text| HeaderValue::from_bytes(text.as_bytes()).is_err()) {
         let name = name.escape_debug();
         let detail =
             format!("{name} has a line end or another control character, which no header can have");

@@ -352,19 +352,20 @@ fn put_date(headers: &mut HeaderMap, got: &GetAnswer) {
 
 /// Adds the stored type, encoding and metadata as headers. Skips invalid header values, which this API never stores.
 fn put_metadata(headers: &mut HeaderMap, value: &Value) {
+    let header = |text: &str| HeaderValue::from_bytes(text.as_bytes());
     let content_type = match non_empty(&value.content_type) {
         None => Ok(HeaderValue::from_static(DEFAULT_TYPE)),
-        Some(content_type) => HeaderValue::from_str(content_type),
+        Some(content_type) => header(content_type),
     };
     if let Ok(content_type) = content_type {
         headers.insert(CONTENT_TYPE, content_type);
     }
-    if let Some(Ok(encoding)) = non_empty(&value.content_encoding).map(HeaderValue::from_str) {
+    if let Some(Ok(encoding)) = non_empty(&value.content_encoding).map(header) {
         headers.insert(CONTENT_ENCODING, encoding);
     }
     for (name, value) in value.shown_meta() {
         let name = HeaderName::try_from(format!("starling-meta-{name}"));
-        if let (Ok(name), Ok(value)) = (name, HeaderValue::from_str(value)) {
+        if let (Ok(name), Ok(value)) = (name, header(value)) {
             headers.insert(name, value);
         }
     }

@@ -103,7 +103,7 @@ fn part_head(version: &Version) -> String {
     let mut head = String::with_capacity(160);
     let mut line = |name: &str, value: &str| {
         // Guard against header injection, although metadata written through the API never has line ends.
-        if HeaderValue::from_str(value).is_ok() {
+        if HeaderValue::from_bytes(value.as_bytes()).is_ok() {
             write!(head, "{name}: {value}\r\n").expect("writing to a String can't fail");
         }
     };
