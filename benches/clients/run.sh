@@ -25,7 +25,7 @@ trap 'kill "$redis"; "$ROOT/scripts/cluster.sh" down >/dev/null; rm -rf "$PROJEC
 python3 -m venv venv
 venv/bin/pip install --quiet --disable-pip-version-check "$ROOT/clients/python" django redis
 npm install --silent --no-audit --no-fund "starling@./$(npm pack --silent "$ROOT/clients/typescript")" \
-    express@5 express-session connect-redis redis keyv@5 @keyv/redis@5
+    express express-session connect-redis redis keyv @keyv/redis
 cp "$ROOT/benches/clients/stores.mjs" .
 "$ROOT/scripts/cluster.sh" up 3 >/dev/null
 
