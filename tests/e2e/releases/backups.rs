@@ -6,8 +6,8 @@ use serde_json::Value;
 use starling::types::Release;
 
 use super::contents::{
-    assert_documents_and_indexes, assert_level_4, assert_siblings_and_properties, assert_values,
-    get,
+    assert_documents_and_indexes, assert_level_4, assert_level_5, assert_siblings_and_properties,
+    assert_values, get,
 };
 use super::{Fixture, launch};
 use crate::cluster::Cluster;
@@ -56,6 +56,14 @@ async fn a_backup_of_the_fifth_release_is_restored_whole() {
     let cluster = restore(Release::FIFTH).await;
     assert_documents_and_indexes(&cluster).await;
     assert_level_4(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_the_sixth_release_is_restored_whole() {
+    let cluster = restore(Release::SIXTH).await;
+    assert_documents_and_indexes(&cluster).await;
+    assert_level_4(&cluster).await;
+    assert_level_5(&cluster).await;
 }
 
 /// Restores a release's backup into a new cluster, and checks the buckets that all these backups have.

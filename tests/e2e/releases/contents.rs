@@ -101,3 +101,29 @@ pub async fn assert_level_4(cluster: &Cluster) {
     }
     cluster.assert_untouched("purged", "key").await;
 }
+
+/// Checks what `write_freed_value` and `write_level_5` of the fixture's script have written.
+pub async fn assert_level_5(cluster: &Cluster) {
+    get(cluster, "kv/cache/freed").await.expect(404);
+    // The yielding write has the later date.
+    assert_eq!(get(cluster, "kv/ranked/yielded").await.expect(200).text(), "client");
+    let touched = get(cluster, "kv/ranked/touched").await.expect(200);
+    assert_eq!(touched.text(), "touched");
+    assert!(touched.header("Starling-Expires").is_some(), "{touched:?}");
+    assert_eq!(get(cluster, "kv/ranked/counted").await.expect(200).json(), json!({"n": 3}));
+    let undone = get(cluster, "kv/documents/undone").await.expect(200);
+    assert_eq!(undone.json(), json!({"kept": 1, "undone": 1}));
+
+    let head = cluster.ask(0, Request::new("HEAD", "/v1/kv/large/text")).await.expect(200);
+    assert_eq!(head.header("Content-Length"), Some("66000"));
+
+    for bucket in ["prefixed", "prefixed-unique"] {
+        assert_eq!(found(cluster, &format!("{bucket}/by-mail")).await, ["user/ada"]);
+    }
+    let with_mail =
+        |key: &str| Request::put(format!("/v1/kv/prefixed-unique/{key}"), r#"{"mail":"ada"}"#);
+    cluster.ask(0, with_mail("user/bob")).await.expect_problem(409, "not-unique");
+    cluster.ask(0, with_mail("order/2")).await.expect(204);
+    let parcel = get(cluster, "kv/prefixed-unique/parcel").await.expect(200);
+    assert_eq!(parcel.json(), json!({"status": "shipped"}));
+}

@@ -5,12 +5,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use starling::protocol::causality::Record;
 use starling::storage::schema::MetaKey;
 use starling::storage::{KeyRange, RocksOptions, RocksStore, ScanLimit, Space, Store as _};
 use starling::types::Release;
 
 use super::contents::{
-    assert_documents_and_indexes, assert_large_text, assert_level_4,
+    assert_documents_and_indexes, assert_large_text, assert_level_4, assert_level_5,
     assert_siblings_and_properties, assert_values, found, get,
 };
 use super::{FIXTURES, Fixture, copy, launch};
@@ -188,7 +189,26 @@ async fn a_cluster_of_the_fourth_release_opens_whole() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_the_fifth_release_opens_whole() {
-    let cluster = open_with_documents(Release::FIFTH).await;
+    open_with_value_files(Release::FIFTH).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_the_sixth_release_opens_whole() {
+    let cluster = open_with_value_files(Release::SIXTH).await;
+    assert_level_5(&cluster).await;
+    let retry = |path: &str, edit: &str| {
+        Request::new("POST", format!("/v1/kv/{path}")).body(edit).header("Idempotency-Key", "once")
+    };
+    let increment = retry("ranked/counted?rewrite=true", r#"{"increment": {"/n": 2}}"#);
+    assert_eq!(cluster.ask(0, increment).await.expect(200).json(), json!({"counters": {"/n": 3}}));
+    // The condition no longer holds, so only the receipt lets this retry succeed.
+    let shipping = r#"{"expect": {"/status": "open"}, "set": {"/status": "shipped"}}"#;
+    cluster.ask(0, retry("prefixed-unique/parcel", shipping)).await.expect(200);
+}
+
+/// Opens and upgrades the cluster of a release that has value files and saved hash trees.
+async fn open_with_value_files(release: Release) -> Cluster {
+    let cluster = open_with_documents(release).await;
     assert_level_4(&cluster).await;
     assert_large_text(&cluster, "log").await;
     assert_eq!(get(&cluster, "buckets/delta").await.expect(200).json()["resolve"], "lww");
@@ -206,9 +226,10 @@ async fn a_cluster_of_the_fifth_release_opens_whole() {
         })
         .await;
     }
+    cluster
 }
 
-/// No response shows these formats, so the test above would also pass on a fixture without them.
+/// No response shows these formats, so the tests above would also pass on a fixture without them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_fixture_of_the_fifth_release_has_the_formats_of_its_level() {
     let fixture = Fixture::of(Release::FIFTH);
@@ -233,6 +254,32 @@ async fn the_fixture_of_the_fifth_release_has_the_formats_of_its_level() {
     }
     assert!(formats.contains(&(Space::Hints, 2)), "{formats:?}");
     assert!(formats.contains(&(Space::Vnodes, 3)), "{formats:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_fixture_of_the_sixth_release_has_the_formats_of_its_level() {
+    let folder = tempfile::tempdir().expect("a folder");
+    copy(&Fixture::of(Release::SIXTH).folder.join("node-1"), folder.path());
+    assert!(folder.path().join("SYNCED").exists());
+    let store = RocksStore::open(folder.path(), &RocksOptions::default()).expect("it opens");
+    let limit = ScanLimit { entries: 1_000, bytes: 1 << 20 };
+    let page = store.scan(Space::Outlines, KeyRange::all(), limit).await.expect("readable");
+    // The key of a record ends with its bucket, a zero byte and its key.
+    let stored = |path: &str| {
+        let path = path.replace('/', "\0");
+        let entry = page.entries.iter().find(|(key, _)| key.ends_with(path.as_bytes()));
+        entry.expect("the node has the key").1.clone()
+    };
+    let record = |path: &str| Record::from_stored_bytes(stored(path)).expect("a record");
+
+    assert_eq!(stored("large/text")[0], 0, "an outline begins with a zero byte");
+    assert_eq!(stored("ranked/yielded")[0], 4);
+    assert_eq!(stored("ranked/touched")[0], 4);
+    let document = record("documents/undone");
+    assert_eq!(document.versions()[0].value().expect("a state").body[0], 2);
+    let freed = record("cache/freed").versions()[0].head();
+    assert!(freed.deleted && freed.expires_ms > 0, "{freed:?}");
+    store.close().await.expect("it closes");
 }
 
 /// Opens and upgrades the cluster of a release that has documents and indexes.

@@ -32,13 +32,22 @@ async fn assert_numbers(cluster: &Cluster, expected: &Value) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_history_of_the_fifth_release_is_listed_verified_and_read() {
-    let restorer = Restorer::start(Release::FIFTH).await;
+    let buckets = json!(["exact", "news", "past-documents", "past-exact", "past-ordinary"]);
+    list_verify_and_read(Release::FIFTH, &buckets).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_history_of_the_sixth_release_is_listed_verified_and_read() {
+    let buckets =
+        json!(["exact", "news", "packed", "past-documents", "past-exact", "past-ordinary"]);
+    list_verify_and_read(Release::SIXTH, &buckets).await;
+}
+
+async fn list_verify_and_read(release: Release, buckets: &Value) {
+    let restorer = Restorer::start(release).await;
     for action in ["list", "verify"] {
-        assert_eq!(
-            column(&restorer.backup(action, &[])["histories"], "/bucket"),
-            json!(["exact", "news", "past-documents", "past-exact", "past-ordinary"]),
-            "{action}"
-        );
+        let listed = column(&restorer.backup(action, &[])["histories"], "/bucket");
+        assert_eq!(&listed, buckets, "{action}");
     }
     for bucket in CHANGED {
         for (key, numbers) in [("changed", json!([1, 2])), ("deleted", json!([1, null]))] {
@@ -50,7 +59,16 @@ async fn a_history_of_the_fifth_release_is_listed_verified_and_read() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_history_of_the_fifth_release_is_restored_at_a_moment() {
-    let restorer = Restorer::start(Release::FIFTH).await;
+    restore_the_moment(Release::FIFTH).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_history_of_the_sixth_release_is_restored_at_a_moment() {
+    restore_the_moment(Release::SIXTH).await;
+}
+
+async fn restore_the_moment(release: Release) {
+    let restorer = Restorer::start(release).await;
     restorer.backup("restore", &["--at", restorer.fixture.text("/moment")]);
     let cluster = &restorer.cluster;
     assert_numbers(cluster, &json!({"kept": 1, "changed": 1, "deleted": 1})).await;
@@ -70,9 +88,28 @@ async fn a_history_of_the_fifth_release_is_restored_at_a_moment() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_history_of_the_fifth_release_is_restored_at_its_end() {
-    let restorer = Restorer::start(Release::FIFTH).await;
+    restore_the_end(Release::FIFTH).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_history_of_the_sixth_release_is_restored_at_its_end() {
+    restore_the_end(Release::SIXTH).await;
+}
+
+async fn restore_the_end(release: Release) {
+    let restorer = Restorer::start(release).await;
     for bucket in CHANGED {
         restorer.backup("restore", &["--at", "latest", "--bucket", bucket]);
     }
     assert_numbers(&restorer.cluster, &json!({"kept": 1, "changed": 2, "created": 2})).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pack_of_the_sixth_release_is_restored_inside_and_at_its_end() {
+    let restorer = Restorer::start(Release::SIXTH).await;
+    for (time, value) in [(restorer.fixture.text("/packed_moment"), "early"), ("latest", "late")] {
+        restorer.backup("restore", &["--at", time, "--bucket", "packed", "--as", value]);
+        let restored = get(&restorer.cluster, &format!("kv/{value}/key")).await;
+        assert_eq!(restored.expect(200).text(), value);
+    }
 }
