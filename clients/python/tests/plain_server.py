@@ -4,7 +4,7 @@ import socket
 import ssl
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
@@ -31,6 +31,9 @@ class PlainServer(ThreadingHTTPServer):
         self.all_connections = 0
         self.paths: list[str] = []
         self.senders: list[str] = []
+        self.request_ids: list[str | None] = []
+        self.returned_id: Callable[[str | None], str | None] = lambda sent: sent
+        """Chooses the `Starling-Request-Id` of a response."""
         self.lock = threading.Lock()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
@@ -62,6 +65,7 @@ class _Handler(BaseHTTPRequestHandler):
         with self.server.lock:
             self.server.paths.append(self.path)
             self.server.senders += self.headers.get_all("starling-sender", [])
+            self.server.request_ids.append(self.headers["starling-request-id"])
         time.sleep(self.server.delay_seconds)
         self.server.is_open.wait()
         body = b"" if self.command == "PUT" else f'"{self.path.partition("?")[0]}"'.encode()
@@ -69,6 +73,8 @@ class _Handler(BaseHTTPRequestHandler):
             body = b'{"counters":{"/n":1}}'
         self.send_response(204 if self.command == "PUT" else 200)
         self.send_header("ETag", '"e1"')
+        if request_id := self.server.returned_id(self.headers["starling-request-id"]):
+            self.send_header("Starling-Request-Id", request_id)
         if body:
             self.send_header("Content-Length", str(len(body)))
         self.end_headers()
@@ -81,10 +87,20 @@ class _Handler(BaseHTTPRequestHandler):
 def serve(delay_seconds: float = 0.0, tls: ssl.SSLContext | None = None) -> Iterator[PlainServer]:
     """Runs a `PlainServer`."""
     server = PlainServer(delay_seconds, tls)
-    thread = threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True)
+    is_over = threading.Event()
+
+    def accept() -> None:
+        # `serve_forever` wakes up regularly. A fork in C hangs if another thread waits for the GIL just then.
+        while not is_over.is_set():
+            server.handle_request()
+
+    server.verify_request = lambda *_: not is_over.is_set()
+    thread = threading.Thread(target=accept, daemon=True)
     thread.start()
     try:
         yield server
     finally:
-        server.shutdown()
+        is_over.set()
+        socket.create_connection(("127.0.0.1", server.server_port)).close()
+        thread.join()
         server.server_close()

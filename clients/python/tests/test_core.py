@@ -11,7 +11,7 @@ import pytest
 import starling
 from starling.answers import Answer, Lost, NoConnection, Outcome
 from starling.many import BucketCalls
-from starling.nodes import Nodes, parse_addresses
+from starling.nodes import parse_addresses
 from starling.options import Options
 from starling.sending import Sender
 from starling.steps import Ask, Outgoing, Steps, Try, Wait
@@ -29,7 +29,7 @@ class World:
         """How long it takes until a connection is free."""
         self.sent: list[tuple[float, Outgoing]] = []
         self._handle = handle
-        sender = Sender(Nodes(parse_addresses(nodes), self.now), self.now, [])
+        sender = Sender(parse_addresses(nodes), self.now, [])
         self.calls: BucketCalls[Any] = BucketCalls(sender, "b", Values(Json()), Options())
 
     def now(self) -> float:

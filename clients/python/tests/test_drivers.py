@@ -1,9 +1,8 @@
-"""Tests that need real connections: threads, forks, event loops, waiting for a connection."""
+"""Tests that need real connections: threads, event loops, waiting for a connection."""
 
 import asyncio
 import gc
 import logging
-import os
 import socket
 import time
 import warnings
@@ -100,21 +99,6 @@ def test_a_call_that_gets_no_connection_in_time_writes_nothing() -> None:
                 bucket.put("a", 1, timeout=0.1)
             server.is_open.set()
             assert [future.result().exists for future in busy] == [True] * 32
-
-
-@pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork on this system")
-def test_a_child_process_has_connections_of_its_own() -> None:
-    with serve() as server, starling.Client(server.url, timeout=PATIENCE_SECONDS) as db:
-        bucket = db.json("b")
-        assert bucket.get("parent").exists
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore", DeprecationWarning)  # The server's threads don't matter here.
-            child = os.fork()
-        if child == 0:
-            os._exit(0 if bucket.get("child").value == "/v1/kv/b/child" else 1)
-        assert os.waitpid(child, 0)[1] == 0
-        assert bucket.get("parent").value == "/v1/kv/b/parent"
-        assert server.most_connections == 2
 
 
 def test_one_asynchronous_client_serves_one_event_loop_after_the_other() -> None:

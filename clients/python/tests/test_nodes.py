@@ -121,3 +121,9 @@ def test_addresses_are_urls_with_commas_between_them(text: str, urls: list[str])
 def test_invalid_addresses_are_rejected(text: str) -> None:
     with pytest.raises(ValueError):
         parse_addresses(text)
+
+
+@pytest.mark.parametrize("text", ["db-1:7070", "10.0.0.1:7070", "//db-1:7070", "https://db-1:7070,db-2:7070"])
+def test_an_address_without_a_scheme_is_refused_with_both_remedies(text: str) -> None:
+    with pytest.raises(ValueError, match="write https://HOST:PORT, or http://HOST:PORT"):
+        parse_addresses(text)

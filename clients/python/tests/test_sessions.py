@@ -9,7 +9,7 @@ import starling
 from starling.answers import Answer
 from starling.changes import wait_for_change
 from starling.many import BucketCalls
-from starling.nodes import Nodes, parse_addresses
+from starling.nodes import parse_addresses
 from starling.options import Options
 from starling.sending import Sender
 from starling.sessions import Session
@@ -21,7 +21,7 @@ NODE = "http://127.0.0.1:1"
 
 @pytest.fixture
 def calls() -> BucketCalls[Any]:
-    sender = Sender(Nodes(parse_addresses(NODE), lambda: 1.0), lambda: 1.0, [])
+    sender = Sender(parse_addresses(NODE), lambda: 1.0, [])
     return BucketCalls(sender, "b", Values(Json()), Options(), Session(sender))
 
 

@@ -11,7 +11,7 @@ from anyio import CancelScope, Semaphore, WouldBlock, move_on_after, sleep
 
 from .answers import NoConnection, Outcome
 from .connections import AsyncConnection, async_opener
-from .forks import renew_after_fork
+from .forks import PerProcess
 from .pool import MOST_CONNECTIONS, Pool
 from .steps import Ask, Outgoing, Step, Steps, Try, Until
 from .wire import FAILURES, to_lost
@@ -30,23 +30,19 @@ class AsyncDriver:
         self.now = monotonic
         self._sleep = sleep
         self._settings = pool_settings
-        self.renew()
-        renew_after_fork(self)
-
-    def renew(self) -> None:
-        """Forgets all connections. They belong to the event loops that opened them."""
-        self._of_loops: dict[AbstractEventLoop, _Connections] = {}
+        self._of_loops: PerProcess[dict[AbstractEventLoop, _Connections]] = PerProcess(dict)
 
     def _in_this_loop(self) -> _Connections:
         loop = get_running_loop()
-        connections = self._of_loops.get(loop)
+        of_loops = self._of_loops.get()
+        connections = of_loops.get(loop)
         if connections is None:
             # Iterate over a copy, because other threads may add their own loops.
-            for ended in [other for other in list(self._of_loops) if other.is_closed()]:
-                self._of_loops.pop(ended, None)
+            for ended in [other for other in list(of_loops) if other.is_closed()]:
+                of_loops.pop(ended, None)
             create = async_opener(self._settings, self.now)
             connections = _Connections(Semaphore(MOST_CONNECTIONS), Pool(create), Pool(create, most=math.inf))
-            self._of_loops[loop] = connections
+            of_loops[loop] = connections
         return connections
 
     async def close(self) -> None:

@@ -7,13 +7,14 @@ from typing import Any, NamedTuple, Self, Unpack
 from .answers import Answer
 from .attributes import Attributes, check_attributes
 from .batches import operation_json, with_token
-from .calls import IF_ABSENT, Calls, bound_to, new_write_id
+from .calls import IF_ABSENT, Calls, bound_to
 from .edits import Edit, encode_edit
 from .entry import WHATEVER, Edited, Entry, Found, Missing, Present
 from .errors import Refused
 from .keys import Key, to_text
 from .options import OF_EDITS, OF_READS, EditOperations, ReadOptions, Ttl, check_names, check_ttl
 from .readings import listed_entry, seen_in_item
+from .request_ids import new_request_id
 from .requests import Headers, Request
 from .steps import Steps
 from .values import Body
@@ -33,7 +34,7 @@ class _Planned(NamedTuple):
 class _AtomicRequest(Request):
     def __init__(self, planned: list[_Planned], query: str) -> None:
         headers = [("Content-Type", "application/json")]
-        write_id = new_write_id() if any(one.method != "GET" for one in planned) else None
+        write_id = new_request_id() if any(one.method != "GET" for one in planned) else None
         if write_id:
             headers.append(("Idempotency-Key", write_id))
         body = _BODY % b",".join(one.json for one in planned)

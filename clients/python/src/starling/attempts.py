@@ -5,6 +5,7 @@ from collections.abc import Callable
 
 from .answers import Answer, Lost, Outcome, refusal_of
 from .nodes import PROBE_SECONDS, Node, Nodes, Route, Standing
+from .request_ids import REQUEST_ID, new_request_id
 from .requests import Deadline, Headers, Request
 from .steps import Outgoing
 
@@ -55,7 +56,9 @@ class Attempt:
         if standing is Standing.DUE:
             self._is_probe = True
             until = min(deadline.of_try(began), began + min(PROBE_SECONDS, self._patience))
-            return Outgoing(node.address, "GET", "/readyz", general, b"", until)
+            probe_id = new_request_id()
+            headers = [*general, (REQUEST_ID, probe_id)]
+            return Outgoing(node.address, "GET", "/readyz", headers, b"", until, probe_id)
         if not request.is_wait:
             node.open_calls.add(self)
         request.tries += 1
@@ -67,9 +70,8 @@ class Attempt:
         self._is_impatient = is_read and request.tries <= _IMPATIENT_TRIES and bool(self._route.first)
         if self._is_impatient:
             until = min(until, began + self._patience)
-        return Outgoing(
-            node.address, request.method, target, request.headers_with(general), request.body, until
-        )
+        headers = request.headers_with(general)
+        return Outgoing(node.address, request.method, target, headers, request.body, until, request.id)
 
     def end(self) -> None:
         """Stops counting as an open call."""

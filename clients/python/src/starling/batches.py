@@ -1,14 +1,15 @@
 """Operations on many keys in one request, some of which may have to be repeated."""
 
 import json
+import secrets
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from .answers import NOT_UNIQUE, RETRIED, Answer, Refusal
-from .calls import new_write_id
 from .errors import Error, MaybeWritten, NotUnique, Refused, Unavailable
 from .keys import Key, to_base64url, to_bytes, to_text
 from .pace import Work
+from .request_ids import new_request_id
 from .requests import Request
 
 _MOST_OPERATIONS = 1_000
@@ -38,7 +39,7 @@ class Operation:
 
     def __init__(self, method: str, bucket: str, key: Key, members: bytes = b"") -> None:
         if method != "GET":
-            members = f',"idempotency_key":"{new_write_id()}"'.encode() + members
+            members = f',"idempotency_key":"{secrets.token_hex(16)}"'.encode() + members
         self.body = operation_json(method, bucket, key, members)
         self.key = to_text(key)
         self.in_doubt = False
@@ -78,7 +79,7 @@ class Batch(Request):
     """Operations that go in one request."""
 
     def __init__(self, operations: list[Operation], query: str, *, writes: bool) -> None:
-        write_id = new_write_id() if writes else None
+        write_id = new_request_id() if writes else None
         headers = [("Content-Type", "application/json")]
         body = _HEAD + b",".join(operation.body for operation in operations) + _TAIL
         work = Work.WRITE_MANY if writes else Work.GET_MANY

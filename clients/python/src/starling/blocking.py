@@ -5,21 +5,33 @@ import threading
 import time
 import weakref
 from concurrent.futures import wait
+from functools import partial
 from time import monotonic
 from typing import Any
 
 from .answers import NoConnection, Outcome
 from .connections import Connection, opener
-from .forks import renew_after_fork
+from .forks import PerProcess
 from .pool import MOST_CONNECTIONS, Pool
 from .steps import Ask, Outgoing, Steps, Try, Until, Wait
+from .streams import Clock
 from .wire import FAILURES, to_lost
 
 
-def _close(*pools: Pool[Connection]) -> None:
-    for pool in pools:
-        for connection in pool.empty():
-            connection.close()
+class _Connections:
+    """The connections of a client in one process."""
+
+    def __init__(self, pool_settings: dict[str, Any], now: Clock) -> None:
+        create = opener(pool_settings, now)
+        self.slots = threading.Semaphore(MOST_CONNECTIONS)
+        self.pool = Pool(create)
+        self.waits = Pool(create, most=math.inf)
+
+
+def _close(connections: PerProcess[_Connections]) -> None:
+    own = connections.get()
+    for connection in own.pool.empty() + own.waits.empty():
+        connection.close()
 
 
 def sleep(seconds: float) -> None:
@@ -33,55 +45,43 @@ class Driver:
     def __init__(self, pool_settings: dict[str, Any]) -> None:
         self.now = monotonic
         self._sleep = sleep
-        self._settings = pool_settings
-        self._open()
-        renew_after_fork(self)
-
-    def _open(self) -> None:
-        self._slots = threading.Semaphore(MOST_CONNECTIONS)
-        create = opener(self._settings, self.now)
-        self._pool = Pool(create)
-        self._waits = Pool(create, most=math.inf)
-        self._closing = weakref.finalize(self, _close, self._pool, self._waits)
-
-    def renew(self) -> None:
-        """Resets the connections in a forked child. The parent's copies stay open."""
-        self._pool.renew()
-        self._waits.renew()
-        self._closing()
-        self._open()
+        self._connections = PerProcess(partial(_Connections, pool_settings, self.now))
+        weakref.finalize(self, _close, self._connections)
 
     def close(self) -> None:
         """Closes all connections. The next call opens new ones."""
-        _close(self._pool, self._waits)
+        _close(self._connections)
 
     def run[T](self, steps: Steps[T]) -> T:
         """Goes through the steps of a call to its result."""
         came: Any = None
-        slots = self._slots
-        has_slot = False
+        held: threading.Semaphore | None = None
         try:
             while True:
                 try:
                     step = steps.send(came)
                 except StopIteration as end:
                     return end.value  # type: ignore[no-any-return]
-                if has_slot:  # See `Try.is_edit`.
-                    has_slot = False
-                    slots.release()
+                if held is not None:  # See `Try.is_edit`.
+                    held.release()
+                    held = None
                 if not isinstance(step, Try):
                     came = self._do(step)
-                elif step.is_wait:
-                    came = self._exchange(self._waits, step.prepare())
+                    continue
+                own = self._connections.get()
+                if step.is_wait:
+                    came = self._exchange(own.waits, step.prepare())
+                elif own.slots.acquire(timeout=max(step.until - self.now(), 0)):
+                    held = own.slots
+                    came = self._exchange(own.pool, step.prepare())
+                    if not step.is_edit:
+                        held.release()
+                        held = None
                 else:
-                    has_slot = slots.acquire(timeout=max(step.until - self.now(), 0))
-                    came = self._exchange(self._pool, step.prepare() if has_slot else None)
-                    if has_slot and not step.is_edit:
-                        has_slot = False
-                        slots.release()
+                    came = NoConnection()
         finally:
-            if has_slot:
-                slots.release()
+            if held is not None:
+                held.release()
             # Always close the generator, so that its cleanup runs.
             steps.close()
 

@@ -1,7 +1,6 @@
 """The calls of a bucket that have one key each, as steps for a driver."""
 
 import contextlib
-import secrets
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
@@ -14,6 +13,7 @@ from .keys import Key, check_bucket, path_of, to_bytes, to_text
 from .options import OF_EDITS, OF_GETS, OF_PUTS, OF_READS, OF_WRITES, Options, check_names, check_ttl
 from .pace import Work
 from .readings import entry_of, seen_in
+from .request_ids import new_request_id
 from .requests import Deadline, Headers, Request
 from .sending import Sender
 from .sessions import Session
@@ -24,11 +24,6 @@ from .values import Body, Values, is_in
 type Condition = tuple[str, str]
 IF_ABSENT: Condition = ("If-None-Match", "*")
 IF_EXISTS: Condition = ("If-Match", "*")
-
-
-def new_write_id() -> str:
-    """Creates the id that makes a write safe to retry."""
-    return secrets.token_hex(16)
 
 
 def unchanged(entry: Entry[Any]) -> Condition:
@@ -239,7 +234,7 @@ class Calls[T]:
         return counters
 
     def _request(self, method: str, key: Key, data: bytes, headers: Headers, options: Options) -> Request:
-        write_id = new_write_id()
+        write_id = new_request_id()
         headers = [*headers, ("Idempotency-Key", write_id)]
         query = options.for_writes + (f"&ttl={options.ttl}" if options.ttl else "")
         path = path_of(self.bucket, key)
@@ -266,8 +261,7 @@ class Calls[T]:
     ) -> Steps[Found[T, Any]]:
         options = self.options.having(given, "key", "function", *OF_WRITES)
         deadline = self.deadline(options)
-        turns = self.sender.turns
-        turn = turns.enter((self.bucket, to_bytes(key)))
+        turn = self.sender.turns.get().enter((self.bucket, to_bytes(key)))
         try:
             yield from self._come(turn, deadline)
             while True:
@@ -284,14 +278,14 @@ class Calls[T]:
                             f"{said}: try again later", code=conflict.code, request_id=conflict.request_id
                         ) from conflict
         finally:
-            turns.leave(turn)
+            self.sender.turns.get().leave(turn)
 
     def _come(self, turn: Turn, deadline: Deadline) -> Steps[None]:
         """Waits for an update's turn, for at most half of the timeout."""
         last = self.sender.now() + deadline.seconds / 2
         while not turn.came.done() and self.sender.now() < last:
             yield Until(turn.came, min(self.sender.now() + LONGEST_SECONDS, last))
-            self.sender.turns.pass_over(turn.name)
+            self.sender.turns.get().pass_over(turn.name)
 
     def _change(
         self, draft: Draft[T], function: Callable[[Draft[T]], object], deadline: Deadline

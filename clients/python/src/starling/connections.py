@@ -10,6 +10,7 @@ import httpcore
 from .answers import Answer
 from .messages import ResponseReader, encode_request
 from .nodes import Address
+from .request_ids import check_request_id
 from .steps import Outgoing
 from .streams import AsyncBackend, Backend, Clock
 from .wire import IDLE_SECONDS, origin_of, to_request
@@ -34,6 +35,16 @@ class _Direct:
     def is_available(self) -> bool:
         return self._reader.is_idle
 
+    def _accept(self, answer: Answer, outgoing: Outgoing) -> Answer:
+        try:
+            check_request_id(answer, outgoing.request_id)
+        except httpcore.RemoteProtocolError:
+            # The request's own response may still come.
+            self._reader.is_idle = False
+            raise
+        self._used_at = monotonic()
+        return answer
+
 
 class Direct(_Direct):
     """A blocking connection without a proxy."""
@@ -56,8 +67,7 @@ class Direct(_Direct):
             pass  # A node that refuses a large body may have responded already.
         while (answer := self._reader.feed(stream.read(_READ_BYTES, outgoing.until))) is None:
             pass
-        self._used_at = monotonic()
-        return answer
+        return self._accept(answer, outgoing)
 
     def _open(self, until: float) -> httpcore.NetworkStream:
         self._stream = self._backend.connect_tcp(self._address.host, self._address.port, until)
@@ -91,8 +101,7 @@ class AsyncDirect(_Direct):
             pass
         while (answer := self._reader.feed(await stream.read(_READ_BYTES, outgoing.until))) is None:
             pass
-        self._used_at = monotonic()
-        return answer
+        return self._accept(answer, outgoing)
 
     async def _open(self, until: float) -> httpcore.AsyncNetworkStream:
         self._stream = await self._backend.connect_tcp(self._address.host, self._address.port, until)
@@ -103,6 +112,13 @@ class AsyncDirect(_Direct):
     async def close(self) -> None:
         if self._stream is not None:
             await self._stream.aclose()
+
+
+def _begin_answer(response: httpcore.Response, outgoing: Outgoing) -> Answer:
+    """Checks the id before the body is read, because the library drops a connection with an unread body."""
+    answer = Answer(response.status, response.headers, b"")
+    check_request_id(answer, outgoing.request_id)
+    return answer
 
 
 class Proxied:
@@ -117,7 +133,9 @@ class Proxied:
     def exchange(self, outgoing: Outgoing) -> Answer:
         response = self._connection.handle_request(to_request(outgoing))
         try:
-            return Answer(response.status, response.headers, b"".join(response.iter_stream()))
+            answer = _begin_answer(response, outgoing)
+            answer.body = b"".join(response.iter_stream())
+            return answer
         finally:
             response.close()
 
@@ -134,8 +152,9 @@ class AsyncProxied:
     async def exchange(self, outgoing: Outgoing) -> Answer:
         response = await self._connection.handle_async_request(to_request(outgoing))
         try:
-            parts = [part async for part in response.aiter_stream()]
-            return Answer(response.status, response.headers, b"".join(parts))
+            answer = _begin_answer(response, outgoing)
+            answer.body = b"".join([part async for part in response.aiter_stream()])
+            return answer
         finally:
             await response.aclose()
 

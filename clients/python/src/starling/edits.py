@@ -4,7 +4,7 @@ import secrets
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from .forks import renew_after_fork
+from .forks import PerProcess
 from .options import OF_EDITS
 from .values import Json
 
@@ -52,30 +52,22 @@ def _is_integer(value: Any) -> bool:
     return isinstance(value, int) and not isinstance(value, bool)
 
 
-class SenderNames:
-    """The free sender names of a client. A key keeps a receipt for each name, so few are best."""
-
-    def __init__(self) -> None:
-        self.renew()
-        renew_after_fork(self)
-
-    def renew(self) -> None:
-        """Forgets all names. After a fork, the parent still uses them."""
-        self.stack: list[str] = []
+type SenderNames = list[str]
+"""The free sender names of a client. A key keeps a receipt for each name, so few are best."""
 
 
 class SenderName:
     """The `Starling-Sender` of one edit. The edits of many threads may share their `SenderNames`."""
 
-    def __init__(self, names: SenderNames) -> None:
+    def __init__(self, names: PerProcess[SenderNames]) -> None:
         self._names = names
-        self._taken: tuple[str, list[str]] | None = None
+        self._taken: tuple[str, SenderNames] | None = None
         """The name and its stack. A forked child has another stack, so it never reuses this name."""
 
     def take(self) -> str:
         """Returns the edit's name. The first call takes the name that was released last, or a new one."""
         if self._taken is None:
-            stack = self._names.stack
+            stack = self._names.get()
             try:
                 self._taken = stack.pop(), stack
             except IndexError:

@@ -3,10 +3,10 @@
 from collections.abc import Mapping
 from typing import Any
 
-from .calls import new_write_id
 from .errors import Error, MaybeWritten
 from .many import BucketCalls
 from .options import OF_READS, check_names
+from .request_ids import new_request_id
 from .requests import Deadline, Request
 from .steps import Steps, Wait
 
@@ -32,7 +32,7 @@ def drop(calls: BucketCalls[Any], timeout: float | None) -> Steps[None]:
     deadline = calls.deadline(usual.having({"timeout": timeout}))
     path = f"/v1/buckets/{calls.bucket}/drop"
     # A second drop would remove the keys that were written since the first.
-    request = Request("POST", path, write_id=new_write_id(), takes_timeout=False, is_repeatable=False)
+    request = Request("POST", path, write_id=new_request_id(), takes_timeout=False, is_repeatable=False)
     dropping = (yield from calls.sender.send(request, deadline)).json().get("dropping")
     if dropping is None:
         return

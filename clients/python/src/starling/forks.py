@@ -1,29 +1,29 @@
-"""Connections and locks don't survive a fork: the child needs its own."""
+"""State that a forked child must not share with its parent: connections, locks, queues and sender names."""
 
 import os
-from typing import Protocol
-from weakref import WeakSet
+from collections.abc import Callable
 
 
-class Renewable(Protocol):
-    """An object that must be reset in a forked child."""
+class PerProcess[T]:
+    """A value that each process creates for itself at the first use. Safe for threads.
 
-    def renew(self) -> None:
-        """Called in the child, before anything else runs there."""
+    It goes by the process id, because servers that fork in C, such as uWSGI, run no hook of Python.
 
+    A child keeps its parent's value, but never touches it. A lock in it may be held forever, and closing a
+    connection could end the parent's TLS session, or remove the socket from the parent's event loop.
+    """
 
-_all: WeakSet[Renewable] = WeakSet()
+    __slots__ = ("_by_process", "_create")
 
+    def __init__(self, create: Callable[[], T]) -> None:
+        """`create` may run in several threads at once, and only one result is kept."""
+        self._create = create
+        self._by_process: dict[int, T] = {}
 
-def renew_after_fork(one: Renewable) -> None:
-    """Calls the object's `renew` in each forked child, without keeping the object alive."""
-    _all.add(one)
-
-
-def _renew_all() -> None:
-    for one in list(_all):
-        one.renew()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_renew_all)
+    def get(self) -> T:
+        """Returns the value of this process. Don't keep it while a user's function runs, which may fork."""
+        process = os.getpid()
+        if process not in self._by_process:
+            # `setdefault` is atomic. A lock could be inherited while another thread holds it.
+            self._by_process.setdefault(process, self._create())
+        return self._by_process[process]

@@ -12,6 +12,9 @@ from .requests import Deadline, Request
 _FIRST_WAIT_SECONDS = 0.05
 _LONGEST_WAIT_SECONDS = 1.0
 
+# Forked workers may inherit the state of the usual generator, and would then retry in step.
+_random = random.SystemRandom()
+
 
 class History:
     """The attempts of one request."""
@@ -62,7 +65,7 @@ class History:
         """The backoff in seconds after all nodes were tried. Honours the shortest `Retry-After`."""
         said, self._retry_after = self._retry_after, []
         own = next(self._waits)
-        return min(said, default=0.0) * random.uniform(1.0, 1.05) or own
+        return min(said, default=0.0) * _random.uniform(1.0, 1.05) or own
 
     def check_trust(self) -> None:
         """Raises `Refused` if the certificates of all nodes were rejected. Call it once all were asked."""
@@ -123,4 +126,4 @@ def _waits() -> Iterator[float]:
     """Backs off from 50 ms to a second, with jitter so that clients don't all retry at once."""
     for doublings in itertools.count():
         seconds = min(_FIRST_WAIT_SECONDS * 2**doublings, _LONGEST_WAIT_SECONDS)
-        yield min(seconds * random.uniform(0.75, 1.25), _LONGEST_WAIT_SECONDS)
+        yield min(seconds * _random.uniform(0.75, 1.25), _LONGEST_WAIT_SECONDS)

@@ -11,7 +11,6 @@ from urllib.parse import urlsplit
 
 import httpx
 
-from .forks import renew_after_fork
 from .pace import LONGEST_PAUSE_SECONDS, Pace, Work, patience_beside
 
 log = logging.getLogger("starling")
@@ -52,7 +51,8 @@ def parse_addresses(nodes: str | Iterable[str]) -> list[Address]:
 def _parse_address(text: str) -> Address:
     url = urlsplit(text)
     if url.scheme not in _PORTS or not url.hostname:
-        raise ValueError(f"{text!r} is not a node's address: write it as http://localhost:7070")
+        remedy = "write https://HOST:PORT, or http://HOST:PORT to send data and tokens unencrypted"
+        raise ValueError(f"{text!r} is not a node's address: {remedy}")
     if url.username or url.query or url.fragment:
         raise ValueError("the address of a node has no user, query or fragment; a token goes to token=")
     port = url.port or _PORTS[url.scheme]
@@ -95,12 +95,14 @@ class Node:
 class Route:
     """The nodes that one call has not asked yet."""
 
-    __slots__ = ("first", "has_skipped", "last", "probed")
+    __slots__ = ("first", "has_skipped", "last", "probed", "skips_paused")
 
-    def __init__(self, first: list[Node], last: list[Node]) -> None:
+    def __init__(self, first: list[Node], last: list[Node], skips_paused: bool) -> None:
         self.first = first
         self.last = last
         """Paused nodes."""
+        self.skips_paused = skips_paused
+        """Whether paused nodes get no request, even if there are no others."""
         self.probed: Node | None = None
         """A node whose probe has just succeeded. It comes next."""
         self.has_skipped = False
@@ -118,20 +120,12 @@ class Nodes:
     """All nodes of a client. Safe for threads."""
 
     def __init__(self, addresses: Iterable[Address], now: Callable[[], float]) -> None:
-        self.skips_paused = False
-        """Whether paused nodes get no request, even if there are no others."""
-        self._addresses = list(addresses)
         self._now = now
-        self.renew()
-        renew_after_fork(self)
-
-    def renew(self) -> None:
-        """Resets after a fork. A lock held by another thread would never be released in the child."""
-        self._nodes = [Node(address) for address in self._addresses]
+        self._nodes = [Node(address) for address in addresses]
         self._turns = itertools.count()
         self._lock = threading.Lock()
 
-    def route(self) -> Route:
+    def route(self, *, skips_paused: bool = False) -> Route:
         """Orders the nodes round robin, with paused nodes last."""
         now = self._now()
         is_open: list[Node] = []
@@ -141,7 +135,7 @@ class Nodes:
         if paused:
             paused.sort(key=lambda node: max(node.resumes_at, node.slow_until))
         turn = next(self._turns) % (len(is_open) or 1)
-        return Route(is_open[turn:] + is_open[:turn], paused)
+        return Route(is_open[turn:] + is_open[:turn], paused, skips_paused)
 
     def take_next(self, route: Route) -> tuple[Node, Standing] | None:
         """Removes the node that a call asks next: the first one with the fewest open calls."""
@@ -160,7 +154,7 @@ class Nodes:
                 route.has_skipped = True
         while route.last:
             node = route.last.pop(0)
-            if not self.skips_paused and not self._is_crowded(node):
+            if not route.skips_paused and not self._is_crowded(node):
                 return node, Standing.PAUSED
             route.has_skipped = True
         return None

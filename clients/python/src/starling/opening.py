@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Self, Unpack, overload
 
 from .many import BucketCalls
-from .nodes import Nodes, parse_addresses
+from .nodes import parse_addresses
 from .options import OF_WRITES, Level, Options, WriteOptions
 from .sending import Sender
 from .sessions import Session
@@ -43,7 +43,7 @@ class Opening[OfJson, OfJsonOrNone, OfText, OfTextOrNone, OfBytes, OfBytesOrNone
         self._options = Options().having({"timeout": timeout, "consistency": consistency})
         self._driver = self._make_driver(pool_settings(addresses, verify, proxy))
         headers = [] if token is None else [("Authorization", f"Bearer {token}")]
-        self._sender = Sender(Nodes(addresses, self._driver.now), self._driver.now, headers)
+        self._sender = Sender(addresses, self._driver.now, headers)
         self._session: Session | None = None
 
     def session(self) -> Self:

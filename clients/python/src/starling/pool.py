@@ -66,11 +66,6 @@ class Pool[C: Connection]:
             self._idle.append((address, connection))
             return True
 
-    def renew(self) -> None:
-        """Resets after a fork. A lock held by another thread would never be released in the child."""
-        self._lock = threading.Lock()
-        self._busy = 0
-
     def empty(self) -> list[C]:
         """Removes and returns all idle connections."""
         with self._lock:

@@ -6,9 +6,10 @@ from collections.abc import Mapping
 from typing import Any
 
 from .builds import indexes_in_state, is_same_index, read_properties, until_built
-from .calls import Calls, new_write_id
+from .calls import Calls
 from .errors import Refused
 from .options import check_ttl
+from .request_ids import new_request_id
 from .requests import Deadline, Request
 from .steps import Steps
 
@@ -34,7 +35,7 @@ def configure(calls: Calls[Any], properties: Mapping[str, Any]) -> Steps[dict[st
     patch = {name: _ttl_text(value) if name == "ttl" else value for name, value in properties.items()}
     path, headers = f"/v1/buckets/{calls.bucket}", [("Content-Type", "application/json")]
     body = json.dumps(patch).encode()
-    change = Request("PATCH", path, "", headers, body, write_id=new_write_id(), takes_timeout=False)
+    change = Request("PATCH", path, "", headers, body, write_id=new_request_id(), takes_timeout=False)
     deadline = Deadline(max(calls.options.timeout, _LEAST_SECONDS), calls.sender.now())
     patch = json.loads(body)  # Tuples become lists, as in a response.
     try:

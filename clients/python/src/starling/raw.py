@@ -8,9 +8,9 @@ from urllib.parse import urlencode
 
 import httpx
 
-from .calls import new_write_id
 from .keys import encode
 from .options import Options, check_names
+from .request_ids import new_request_id
 from .requests import Deadline, Request
 from .sending import Sender
 from .steps import Steps
@@ -47,7 +47,7 @@ def send_raw(sender: Sender, options: Options, method: str, path: str, parts: Pa
         content = json.dumps(parts["json"], allow_nan=False).encode()
         if "content-type" not in named:
             sent["Content-Type"] = "application/json"
-    write_id = None if method in _READING else new_write_id()
+    write_id = None if method in _READING else new_request_id()
     has_own_id = "idempotency-key" in named
     is_of_key = path.startswith(_OF_KEYS)
     if write_id and is_of_key and not has_own_id:

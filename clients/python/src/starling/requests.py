@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from .answers import Answer, Refusal
 from .edits import SenderName
 from .pace import Work
+from .request_ids import REQUEST_ID, new_request_id
 
 # One attempt gets this share of the timeout, which leaves time for retries.
 _SHARE = 1 / 3
@@ -62,8 +63,11 @@ class Request:
         self.headers = headers or []
         self.named = {name.lower() for name, _ in self.headers}
         """The header names, in lower case."""
-        if write_id and "starling-request-id" not in self.named:
-            self.headers = [*self.headers, ("Starling-Request-Id", write_id)]
+        if "starling-request-id" in self.named:
+            self.id = next(text for name, text in self.headers if name.lower() == "starling-request-id")
+        else:
+            self.id = write_id or new_request_id()
+            self.headers = [*self.headers, (REQUEST_ID, self.id)]
         self.body = body
         self.write_id = write_id
         """Names a write in the nodes' logs; `None`: the request only reads."""

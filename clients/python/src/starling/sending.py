@@ -8,9 +8,10 @@ from .answers import NOT_UNIQUE, Answer, Outcome
 from .attempts import Attempt
 from .edits import SenderNames
 from .errors import Error
+from .forks import PerProcess
 from .hints import Hints
 from .history import History
-from .nodes import Nodes
+from .nodes import Address, Nodes
 from .requests import Deadline, Headers, Request
 from .steps import Steps, Try, Wait
 from .turns import Turns
@@ -21,17 +22,18 @@ _KEY_PATH = re.compile(r"/v1/kv(?:64)?/([^/]+)/")
 class Sender:
     """Decides for a client which node is asked, and when."""
 
-    def __init__(self, nodes: Nodes, now: Callable[[], float], headers: Headers) -> None:
-        self._nodes = nodes
+    def __init__(self, addresses: list[Address], now: Callable[[], float], headers: Headers) -> None:
+        self._nodes = PerProcess(partial(Nodes, addresses, now))
+        self._skips_paused = False
         self._headers = headers
         self.now = now
-        self.turns = Turns(now)
-        self.names = SenderNames()
+        self.turns = PerProcess(partial(Turns, now))
+        self.names: PerProcess[SenderNames] = PerProcess(list)
         self.hints = Hints()
 
     def fail_fast(self) -> None:
         """Makes each call ask only the nodes that are not paused, and each of them once."""
-        self._nodes.skips_paused = True
+        self._skips_paused = True
 
     def send(self, request: Request, deadline: Deadline) -> Steps[Answer]:
         """Retries until the request succeeds or reports a missing key, and returns that response.
@@ -40,9 +42,10 @@ class Sender:
         """
         history = History(request, deadline)
         while True:
-            route = self._nodes.route()
+            nodes = self._nodes.get()
+            route = nodes.route(skips_paused=self._skips_paused)
             while route and not deadline.has_passed(self.now()):
-                attempt = Attempt(self._nodes, self.now, route, request)
+                attempt = Attempt(nodes, self.now, route, request)
                 prepare = partial(attempt.prepare, deadline, self._headers)
                 try:
                     outcome = yield Try(
@@ -62,7 +65,7 @@ class Sender:
                     return answer
             if not route and not route.has_skipped:
                 history.check_trust()
-            if self._nodes.skips_paused:
+            if self._skips_paused:
                 raise history.give_up("all nodes are paused")
             seconds = history.next_wait()
             if deadline.has_passed(self.now() + seconds):

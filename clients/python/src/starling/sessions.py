@@ -7,10 +7,11 @@ import math
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 
 from .answers import Answer
 from .errors import Unavailable
-from .forks import renew_after_fork
+from .forks import PerProcess
 from .requests import Deadline, Request
 from .sending import Sender
 from .steps import Steps, Until
@@ -24,24 +25,19 @@ class Session:
     def __init__(self, sender: Sender) -> None:
         self._sender = sender
         self._tokens = Tokens()
-        self._turns = Turns(sender.now)
-        self.renew()
-        renew_after_fork(self)
-
-    def renew(self) -> None:
-        """Resets after a fork. A lock held by another thread would never be released in the child."""
-        self._lock = threading.Lock()
+        self._turns = PerProcess(partial(Turns, sender.now))
+        self._lock = PerProcess(threading.Lock)
 
     def token(self, name: Name) -> str:
-        with self._lock:
+        with self._lock.get():
             return self._tokens.of_key(name)
 
     def resume(self, name: Name, token: str) -> None:
-        with self._lock:
+        with self._lock.get():
             self._tokens.resume(name, token)
 
     def bucket_token(self, bucket: str) -> str | None:
-        with self._lock:
+        with self._lock.get():
             return self._tokens.of_bucket(bucket)
 
     def send(self, names: Sequence[Name], request: Request, deadline: Deadline) -> Steps[Answer]:
@@ -61,7 +57,7 @@ class Session:
             request.set_tokens(sent)
             answer = yield from self._sender.send(request, deadline)
             received = request.tokens_in(answer)
-            with self._lock:
+            with self._lock.get():
                 for name, old, new in zip(names, sent, received, strict=True):
                     self._tokens.advance(name, old, new)
             return answer
@@ -71,7 +67,7 @@ class Session:
         request.set_tokens([self.bucket_token(bucket) or NEW])
         answer = yield from self._sender.send(request, deadline)
         if received := request.tokens_in(answer)[0]:
-            with self._lock:
+            with self._lock.get():
                 self._tokens.advance_bucket(bucket, received)
         return answer
 
@@ -80,7 +76,7 @@ class Session:
         sent = self.token(name)
         request.set_tokens([sent])
         answer = yield from self._sender.send(request, deadline)
-        with self._queued([name]) as (turn,), self._lock:
+        with self._queued([name]) as (turn,), self._lock.get():
             if not turn.came.done() or self._tokens.of_key(name) != sent:
                 return None
             self._tokens.advance(name, sent, request.tokens_in(answer)[0])
@@ -89,10 +85,10 @@ class Session:
     @contextmanager
     def _queued(self, names: Sequence[Name]) -> Iterator[list[Turn]]:
         # A batch enters all its queues at one moment, so two batches never wait for each other.
-        with self._lock:
-            turns = [self._turns.enter(name) for name in set(names)]
+        with self._lock.get():
+            turns = [self._turns.get().enter(name) for name in set(names)]
         try:
             yield turns
         finally:
             for turn in turns:
-                self._turns.leave(turn)
+                self._turns.get().leave(turn)

@@ -22,6 +22,8 @@ class Outgoing(NamedTuple):
     body: bytes
     until: float
     """The deadline for the whole response."""
+    request_id: str
+    """The `Starling-Request-Id` among the headers."""
 
 
 class Try(NamedTuple):

@@ -12,8 +12,6 @@ from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
 
-from .forks import renew_after_fork
-
 # After this time, a slow update stops blocking the next one.
 LONGEST_SECONDS = 0.25
 
@@ -37,11 +35,6 @@ class Turns:
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
-        self.renew()
-        renew_after_fork(self)
-
-    def renew(self) -> None:
-        """Forgets all queues after a fork, because their waiters are in the parent."""
         self._lock = threading.Lock()
         self._lines: dict[Name, deque[Turn]] = {}
 

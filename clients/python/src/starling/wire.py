@@ -50,7 +50,7 @@ def origin_of(address: Address) -> httpcore.Origin:
 
 def to_request(outgoing: Outgoing) -> httpcore.Request:
     """The request as the HTTP library takes it."""
-    address, method, target, _, body, until = outgoing
+    address, method, target, _, body, until, _ = outgoing
     origin = origin_of(address)
     return httpcore.Request(
         method,
