@@ -14,7 +14,8 @@ cp "$HERE"/*.py .
 python3 -m venv venv
 export PATH="$PROJECT/venv/bin:$PATH"
 pip wheel --no-deps "$REPOSITORY/clients/python"
-pip install --no-compile starling_client-*.whl "$DJANGO" 'pytest>=9.2.0' 'uvicorn>=0.59.1'
+# pyuwsgi is uWSGI as a wheel. The package uwsgi needs a minute to compile, and a Python with libpython.
+pip install --no-compile starling_client-*.whl "$DJANGO" 'pytest>=9.2.0' 'uvicorn>=0.59.1' 'pyuwsgi>=2.0.31'
 
 # Only the source package has Django's own tests.
 pip download --no-deps --no-binary django "$DJANGO"

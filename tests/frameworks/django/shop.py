@@ -3,7 +3,7 @@
 from asgiref.sync import sync_to_async
 from django.contrib import auth
 from django.core.cache import cache, caches
-from django.http import JsonResponse
+from django.http import HttpRequest, JsonResponse
 from django.urls import path
 
 
@@ -22,6 +22,10 @@ def note_visit(request):
     return {"user": request.user.username, "visits": request.session["visits"]}
 
 
+def whose(request: HttpRequest) -> JsonResponse:
+    return JsonResponse({"user": request.session["user"]})
+
+
 async def visit(request):
     for each in (cache, caches["exact"]):
         await each.aadd("requests", 0, timeout=3600)
@@ -29,4 +33,9 @@ async def visit(request):
     return JsonResponse({**await sync_to_async(note_visit)(request), "number": number})
 
 
-urlpatterns = [path("login/<name>", login), path("logout", logout), path("visit", visit)]
+urlpatterns = [
+    path("login/<name>", login),
+    path("logout", logout),
+    path("visit", visit),
+    path("whose", whose),
+]

@@ -2,11 +2,13 @@
 
 import contextlib
 import os
+import pickle
 import re
 import socket
 import subprocess
 import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from pathlib import Path
@@ -15,6 +17,8 @@ import django
 import httpx
 import pytest
 import starling
+from django.conf import settings
+from django.contrib.sessions.backends import cache as cache_sessions
 from django.core.cache import cache, caches
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
@@ -38,9 +42,9 @@ def only_cache(**options):
     return override_settings(CACHES={"default": backend})
 
 
-def new_session(seconds=None):
+def new_session(seconds=None, user="ada"):
     session = SessionStore()
-    session["user"] = "ada"
+    session["user"] = user
     session.set_expiry(seconds)
     session.save()
     return session.session_key
@@ -97,6 +101,100 @@ def test_users_stay_logged_in_and_each_request_counts_once_while_nodes_are_kille
     assert httpx.get(f"{shop}/visit", cookies=cookies, timeout=120, trust_env=False).json()["user"] == ""
 
 
+@pytest.fixture
+def uwsgi(tmp_path: Path) -> Iterator[str]:
+    """Four workers, which uWSGI forks without the hooks of Python."""
+    with socket.create_server(("127.0.0.1", 0)) as port:
+        command = f"uwsgi --http-socket fd://{port.fileno()} --module preloaded --need-app --master"
+        options = f"--processes 4 --die-on-term --logto {tmp_path}/log"
+        with subprocess.Popen([*command.split(), *options.split()], pass_fds=[port.fileno()]) as server:
+            yield f"http://127.0.0.1:{port.getsockname()[1]}"
+            server.terminate()
+
+
+def test_under_uwsgi_each_user_gets_their_own_session(uwsgi: str, tmp_path: Path) -> None:
+    def browse(user: str) -> set[str]:
+        cookies = {"sessionid": new_session(user=user)}
+        # uWSGI closes the connection after each response, without a header that says so.
+        headers = {"Connection": "close"}
+        with httpx.Client(cookies=cookies, headers=headers, timeout=120, trust_env=False) as browser:
+            return {browser.get(f"{uwsgi}/whose").raise_for_status().json()["user"] for _ in range(75)}
+
+    users = list("abcdefgh")
+    with ThreadPoolExecutor(len(users)) as threads:
+        pages = list(threads.map(browse, users))
+    assert pages == [{user} for user in users]
+    uses = set(re.findall(r"process (\d+) uses socket (\d+)", (tmp_path / "log").read_text()))
+    assert len({process for process, _ in uses}) > 2
+    assert len({connection for _, connection in uses}) == len(uses)
+
+
+class Trap:
+    """Creates a folder when it is unpickled."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return os.mkdir, (str(self.folder),)
+
+
+@pytest.mark.parametrize("exact", [False, True])
+def test_a_value_that_the_application_has_not_signed_is_missing(exact: bool, tmp_path: Path) -> None:
+    trap = pickle.dumps(Trap(tmp_path / "ran"))
+    stored = db.bytes(f"forged-{exact}".lower())
+    with only_cache(bucket=f"forged-{exact}".lower(), exact=exact):
+        cache.set("k", "own")
+        (key,) = stored.keys()
+        for forged in (trap, trap + bytes(32), b"", b"{", b'{"n": "<script>"}', b'{"n": true}'):
+            stored.put(key, forged)
+            assert cache.get("k", "default") == "default"
+            assert cache.get_many(["k"]) == {}
+            assert not cache.has_key("k")
+            for delta in (1, 0.5):
+                with pytest.raises(ValueError, match="not found"):
+                    cache.incr("k", delta)
+            assert cache.add("k", "new")
+            assert cache.get("k") == "new"
+    assert not (tmp_path / "ran").exists()
+
+
+def test_a_signature_holds_only_for_its_key() -> None:
+    with only_cache(bucket="copied"):
+        cache.set_many({"role:ada": "admin", "role:eve": "guest"})
+        ada, eve = db.bytes("copied").list()
+        db.bytes("copied").put(eve.key, ada.value)
+        assert cache.get_many(["role:ada", "role:eve"]) == {"role:ada": "admin"}
+
+
+def test_a_value_outlasts_a_new_secret_only_with_the_fallback() -> None:
+    cache.set("rotated", "old")
+    with override_settings(SECRET_KEY="new", SECRET_KEY_FALLBACKS=[settings.SECRET_KEY]):
+        assert cache.get("rotated") == "old"
+    with override_settings(SECRET_KEY="new"):
+        assert cache.get_or_set("rotated", "new") == "new"
+        assert cache.get("rotated") == "new"
+
+
+def test_the_keys_of_unsigned_values_are_neither_read_nor_written() -> None:
+    with only_cache(bucket="upgraded"):
+        cache.clear()
+        db.bytes("upgraded").put(":1:k", pickle.dumps("old"))
+        assert cache.get("k") is None
+        cache.set("k", "new")
+        assert db.bytes("upgraded").get(":1:k").value == pickle.dumps("old")
+
+
+def test_the_cache_engine_of_django_stores_no_session_id_in_a_key() -> None:
+    with only_cache(bucket="engine"):
+        session = cache_sessions.SessionStore()
+        session["user"] = "ada"
+        session.save()
+        (key,) = db.bytes("engine").keys()
+        assert session.session_key not in key
+        assert cache_sessions.SessionStore(session.session_key)["user"] == "ada"
+
+
 def test_a_session_stays_ended_although_a_concurrent_save_wins():
     with only_cache(session_bucket="ending"):
         key, stored = new_session(timedelta(days=90)), db.bytes("ending")
@@ -131,7 +229,7 @@ def test_an_exact_cache_stays_exact_after_a_drop():
             [os.environ["CLUSTER_BINARY"], "bucket", "drop", "dropped", "--yes", "--node", NODES]
         )
         cache.delete_many(["lock"])
-        assert cache.add("lock", 1) and db.bytes("dropped").get(":1:lock").revision
+        assert cache.add("lock", 1) and db.bytes("dropped").get("signed/:1:lock").revision
 
 
 def test_a_bucket_with_foreign_keys_keeps_its_siblings():
@@ -160,9 +258,9 @@ def test_incr_keeps_the_expiry_and_takes_any_number(alias):
     stored = db.bytes("django-cache" if alias == "default" else "django-cache-exact")
     for number in (1, 0.5, 2**63 - 1, 2**70):
         caches[alias].set("number", number, 600)
-        expires = stored.get(":1:number").expires
+        expires = stored.get("signed/:1:number").expires
         assert caches[alias].incr("number") == caches[alias].get("number") == number + 1
-        assert stored.get(":1:number").expires == expires
+        assert stored.get("signed/:1:number").expires == expires
 
 
 @pytest.mark.filterwarnings("ignore:Cache key")
@@ -177,7 +275,7 @@ def test_a_cache_shows_no_siblings_after_its_bucket_has_lost_its_properties():
     with only_cache(bucket="reset"):
         cache.set("k", 1)
         db.request("DELETE", "/v1/buckets/reset")
-        db.json("reset").put(":1:k", {"n": 2}, context="none")
+        db.json("reset").put("signed/:1:k", {"n": 2}, context="none")
         assert cache.get("k") == 2
 
 
@@ -260,7 +358,7 @@ def test_incr_of_a_busy_key_is_one_request(requests):
 def test_an_edit_of_a_cache_by_mistake_stays_refused():
     cache.set("counter", 0)
     with pytest.raises(starling.Refused, match="document bucket"):
-        db.json("django-cache").increment(":1:counter", "/n")
+        db.json("django-cache").increment("signed/:1:counter", "/n")
 
 
 def test_with_miss_if_down_an_outage_is_a_miss_but_no_logout(caplog):

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from django.core.exceptions import ImproperlyConfigured
 
 from ..client import Bucket, Client
+from ..entry import WHATEVER, Entry
 from ..errors import Error, MaybeWritten, Refused, SomeFailed, Unavailable
 from ..keys import MOST_KEY_BYTES
 from ..nodes import log
@@ -69,15 +70,15 @@ class PreparedBucket:
         self.open()
         return self._reader
 
-    def write(self, key: bytes, data: bytes, ttl: Ttl, *, creates: bool = False) -> None:
-        """Writes a key. With `creates`, raises `Conflict` if it exists."""
+    def write(self, key: bytes, data: bytes, ttl: Ttl, replaces: Entry[Any] = WHATEVER) -> None:
+        """Writes a key. With `replaces`, raises `Conflict` if the key has changed since that entry."""
         bucket = self.open()
         if not self.is_exact:
-            (bucket.create if creates else bucket.put)(key, data, ttl=ttl)
+            bucket.put(key, data, ttl=ttl, replaces=replaces)
             return
         # After a drop, a plain write would succeed, and keep the bucket from becoming exact again.
         batch = bucket.atomic()
-        (batch.create if creates else batch.put)(key, data, ttl=ttl)
+        batch.put(key, data, ttl=ttl, replaces=replaces)
         try:
             batch.commit()
         except Refused as refusal:

@@ -1,7 +1,6 @@
 """The cache backend."""
 
-import json
-import pickle
+import hashlib
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
@@ -13,20 +12,13 @@ from ..errors import Conflict, Error, MaybeWritten, Refused, SomeFailed
 from ..keys import to_bytes
 from ..nodes import log
 from .buckets import buckets_of, has_failed_condition, storable, ttl_of
+from .signed import MISS, decode, encode, is_counter, is_valid
 
+# Releases up to 0.6.0 use keys without this prefix, and load their values unchecked.
+_PREFIX = "signed/"
 
-def _is_counter(value: object) -> bool:
-    return type(value) is int and value.bit_length() < 64
-
-
-def _encode(value: object) -> bytes:
-    """Stores integers as JSON, so that a node can increment them. No pickle begins with a brace."""
-    return json.dumps({"n": value}).encode() if _is_counter(value) else pickle.dumps(value, protocol=5)
-
-
-def _decode(data: bytes) -> Any:
-    return json.loads(data)["n"] if data.startswith(b"{") else pickle.loads(data)
-
+# Django's engines `cache` and `cached_db` use keys that end with the session's cookie.
+_SESSION_PREFIX = "django.contrib.sessions.cache"
 
 # After these refusals of an increment, the client reads and writes the value itself.
 _ADDED_BY_CLIENT = (
@@ -57,7 +49,10 @@ class Cache(BaseCache):
         return self.buckets.cache.open_to_read()
 
     def _key(self, key: Any, version: int | None) -> bytes:
-        return storable(self.make_and_validate_key(key, version))
+        name = self.make_and_validate_key(key, version)
+        if _SESSION_PREFIX in name:
+            name = hashlib.sha256(storable(name)).hexdigest()
+        return storable(_PREFIX + name)
 
     def get_backend_timeout(self, timeout: Any = DEFAULT_TIMEOUT) -> float | None:
         """The seconds that a value lives: 0 if it expires at once, and `None` if it never does."""
@@ -82,8 +77,9 @@ class Cache(BaseCache):
             raise
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
-        entry = self._attempt(lambda: self._reader.get(self._key(key, version)), None)
-        return _decode(entry.value) if entry else default
+        name = self._key(key, version)
+        value = decode(name, self._attempt(lambda: self._reader.get(name).value, None))
+        return default if value is MISS else value
 
     def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
         self._attempt(lambda: self._set(key, value, self.get_backend_timeout(timeout), version), False)
@@ -93,8 +89,9 @@ class Cache(BaseCache):
         if seconds == 0:
             self.delete(key, version)
             return True
+        name = self._key(key, version)
         try:
-            self.buckets.cache.write(self._key(key, version), _encode(value), ttl_of(seconds))
+            self.buckets.cache.write(name, encode(name, value), ttl_of(seconds))
         except Refused as refusal:
             if not _is_too_large(refusal):
                 raise
@@ -106,12 +103,15 @@ class Cache(BaseCache):
 
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         name, seconds = self._key(key, version), self.get_backend_timeout(timeout)
+        # A value with a wrong signature is missing too. Otherwise it would block its key until it expires.
+        entry = self._attempt(lambda: self._reader.get(name), None)
+        if entry is None or is_valid(name, entry.value):
+            return False
         if seconds == 0:
-            return self._attempt(lambda: not self._reader.get(name), False)
+            return True
+        data = encode(name, value)
         try:
-            return self._succeeds(
-                lambda: self.buckets.cache.write(name, _encode(value), ttl_of(seconds), creates=True)
-            )
+            return self._succeeds(lambda: self.buckets.cache.write(name, data, ttl_of(seconds), entry))
         except Refused as refusal:
             if not _is_too_large(refusal):
                 raise
@@ -128,31 +128,30 @@ class Cache(BaseCache):
         return self._succeeds(lambda: self._bucket.delete(self._key(key, version), if_exists=True))
 
     def incr(self, key: Any, delta: int = 1, version: int | None = None) -> Any:
-        number = self._attempt(lambda: self._add_to(self._key(key, version), delta), None)
-        if number is None:
+        number = self._attempt(lambda: self._add_to(self._key(key, version), delta), MISS)
+        if number is MISS:
             raise ValueError(f"Key '{key}' not found")
         return number
 
     def _add_to(self, name: bytes, delta: int) -> Any:
-        """Returns `None` for a missing key."""
-        if not _is_counter(delta):
+        """Returns `MISS` for a missing key."""
+        if not is_counter(delta):
             return self._read_and_add(name, delta)
         try:
             number = self.buckets.cache.increment(name, delta)
         except Error as error:
             if isinstance(error, Conflict) and self.buckets.cache.is_exact:
-                return None
+                return MISS
             if error.code in _ADDED_BY_CLIENT or self._may_add_again(error):
                 return self._read_and_add(name, delta)
             raise
-        if number is None and (entry := self._bucket.get(name)):
-            return _decode(entry.value)
-        return number
+        return decode(name, self._bucket.get(name).value) if number is None else number
 
     def _read_and_add(self, name: bytes, delta: int) -> Any:
         def add(draft: Draft[bytes | None]) -> None:
-            if draft.value is not None:
-                draft.value = _encode(_decode(draft.value) + delta)
+            number = decode(name, draft.value)
+            if number is not MISS:
+                draft.value = encode(name, number + delta)
 
         while True:
             try:
@@ -161,7 +160,7 @@ class Cache(BaseCache):
                 if not self._may_add_again(error):
                     raise
             else:
-                return _decode(entry.value) if entry else None
+                return decode(name, entry.value)
 
     def _may_add_again(self, error: Error) -> bool:
         """For a rate limit, a double count is better than a failed request."""
@@ -173,7 +172,8 @@ class Cache(BaseCache):
         entries = self._attempt(lambda: self._reader.get_many(names), None)
         if entries is None:
             return {}
-        return {key: _decode(entry.value) for key, entry in zip(keys, entries, strict=True) if entry}
+        values = [decode(name, entry.value) for name, entry in zip(names, entries, strict=True)]
+        return {key: value for key, value in zip(keys, values, strict=True) if value is not MISS}
 
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
@@ -193,7 +193,7 @@ class Cache(BaseCache):
         keys = {self._key(key, version): key for key in data}
         try:
             self._bucket.put_many(
-                {name: _encode(data[key]) for name, key in keys.items()}, ttl=ttl_of(seconds)
+                {name: encode(name, data[key]) for name, key in keys.items()}, ttl=ttl_of(seconds)
             )
         except SomeFailed as failure:
             if not all(map(_is_too_large, failure.errors.values())):
