@@ -7,6 +7,7 @@ deleted at once, on every node, and its space is reclaimed later.
     ./scripts/example.sh sessions
 """
 
+import hashlib
 import secrets
 import sys
 import time
@@ -14,6 +15,11 @@ import time
 import starling
 
 TTL_SECONDS = 10
+
+
+def key_of(session: str) -> str:
+    """Keys appear in logs, lists and backups. With a hash, nobody can take a session's id from them."""
+    return hashlib.sha256(session.encode()).hexdigest()
 
 
 class Sessions:
@@ -24,19 +30,21 @@ class Sessions:
     def begin(self, user: str) -> str:
         """Begins a session and returns its secret id."""
         session = secrets.token_urlsafe()
-        self.users.create(session, user, ttl=TTL_SECONDS)
+        self.users.create(key_of(session), user, ttl=TTL_SECONDS)
         return session
 
     def user_of(self, session: str) -> str | None:
         """Returns the user, and extends the session. `None` for an expired, ended or unknown session."""
-        found, ended = self.users.get_many([session, f"ended/{session}"])
-        if found.value and not ended and self.users.touch(session, TTL_SECONDS):
+        key = key_of(session)
+        found, ended = self.users.get_many([key, f"ended/{key}"])
+        if found.value and not ended and self.users.touch(key, TTL_SECONDS):
             return found.value
         return None
 
     def end(self, session: str) -> None:
-        self.users.put(f"ended/{session}", "", ttl="1d")
-        self.users.delete(session)
+        key = key_of(session)
+        self.users.put(f"ended/{key}", "", ttl="1d")
+        self.users.delete(key)
 
 
 def main() -> None:

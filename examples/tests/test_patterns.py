@@ -16,7 +16,7 @@ from consumer import Accounts, Payment
 from counter import Views
 from outbox import Shop
 from saga import SERVICES, Services, Trips
-from sessions import Sessions
+from sessions import Sessions, key_of
 
 
 class Crash(Exception):
@@ -56,13 +56,14 @@ def test_each_view_counts_once(db: starling.Client, load: Load) -> None:
 def test_a_session_lives_on_while_it_is_used_and_ends_for_good(db: starling.Client) -> None:
     sessions = Sessions(db)
     session = sessions.begin("ada")
-    began = sessions.users.get(session)
+    began = sessions.users.get(key_of(session))
     assert sessions.user_of(session) == "ada"
-    used = sessions.users.get(session)
+    used = sessions.users.get(key_of(session))
     assert began.expires and used.expires and began.expires < used.expires
     sessions.end(session)
     assert sessions.user_of(session) is None
-    assert not sessions.users.get(session)
+    assert not sessions.users.get(key_of(session))
+    assert not any(session in entry.key for entry in sessions.users.list())
 
 
 def test_each_payment_counts_once(db: starling.Client, load: Load) -> None:

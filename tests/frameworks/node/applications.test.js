@@ -76,6 +76,19 @@ for (const framework of Object.keys(FRAMEWORKS)) {
     });
   }
 
+  test(`${framework}: no key or value has the id under which a session is found`, async (t) => {
+    const get = t.mock.method(SessionStore.prototype, "get");
+    const { login, raw } = await start(t, framework);
+    const visit = await login("ada");
+    const stored = [];
+    for (const path of ["/count", "/regenerate", "/destroy"]) {
+      await visit(path);
+      for await (const { key, value } of raw.list()) stored.push(key, value);
+    }
+    assert.ok(get.mock.callCount() > 0);
+    for (const { arguments: given } of get.mock.calls) assert.ok(!stored.join().includes(given[0]));
+  });
+
   test(`${framework}: parallel requests of one user all succeed`, async (t) => {
     const visit = await (await start(t, framework)).login("ada");
     const paths = Array.from({ length: 20 }, (_, at) => (at % 2 ? "/me" : "/count"));

@@ -128,7 +128,7 @@ test("a burst of writes waits before its timeouts begin", async () => {
   await Promise.all(times(1_500, (at) => store.set(String(at), "1")));
 });
 
-test("an unreadable value or an invalid id fails no other read of its batch", async () => {
+test("an unreadable value or a long id fails no other read of its batch", async () => {
   const store = new KeyvStore(db, { bucket });
   await store.set("good", "1");
   await db.text(bucket).put("/bad", "no JSON");
@@ -137,9 +137,7 @@ test("an unreadable value or an invalid id fails no other read of its batch", as
   assert.ok(bad.reason instanceof InvalidValue);
   const sessions = new SessionStore(db, { bucket });
   const reads = ["a", "a".repeat(3_000)].map((id) => call(sessions, "get", id));
-  const [valid, invalid] = await Promise.allSettled(reads);
-  assert.equal(valid.value, null);
-  assert.ok(invalid.reason instanceof TypeError);
+  assert.deepEqual(await Promise.all(reads), [null, null]);
 });
 
 test("while the cluster is unreachable, waiting calls fail with those before them", async () => {

@@ -1,6 +1,7 @@
 // The session store: expiry, races with a logout, and failures.
 
 import assert from "node:assert/strict";
+import { hash } from "node:crypto";
 import { test } from "node:test";
 import { Unavailable } from "starling";
 import { SessionStore } from "starling/express-session";
@@ -10,6 +11,7 @@ const bucket = unique();
 const raw = db.text(bucket);
 const storeOf = (nodes) => new SessionStore(nodes, { bucket });
 const store = storeOf(db);
+const keyOf = (kind, id) => `${kind}/${hash("sha256", id)}`;
 const lasting = (days) => ({ cookie: { expires: new Date(Date.now() + days * DAY_MS) } });
 const daysLeft = async (key) => Math.round(((await raw.get(key)).expires - Date.now()) / DAY_MS);
 
@@ -30,12 +32,12 @@ test("a session is stored as JSON.stringify does", async () => {
 
 test("a session lives as long as its cookie, or for the default ttl", async () => {
   const id = await saved({ cookie: { expires: null } });
-  assert.equal(await daysLeft(`live/${id}`), 1);
+  assert.equal(await daysLeft(keyOf("live", id)), 1);
   await call(store, "touch", id, lasting(9_000));
-  assert.equal(await daysLeft(`live/${id}`), 3_650);
-  await raw.touch(`live/${id}`, "1h");
+  assert.equal(await daysLeft(keyOf("live", id)), 3_650);
+  await raw.touch(keyOf("live", id), "1h");
   await call(store, "compareAndSet", id, id, { cookie: { expires: null } });
-  assert.equal(await daysLeft(`live/${id}`), 1);
+  assert.equal(await daysLeft(keyOf("live", id)), 1);
   await call(store, "set", id, lasting(-1));
   await call(store, "touch", id, lasting(1));
   assert.equal(await call(store, "get", id), null);
@@ -45,7 +47,7 @@ test("a marker outlives its session, and a second logout does not shorten it", a
   const id = await saved(lasting(30));
   for (const _ of [1, 2]) {
     await call(store, "destroy", id);
-    assert.equal(await daysLeft(`ended/${id}`), 31);
+    assert.equal(await daysLeft(keyOf("ended", id)), 31);
   }
 });
 
@@ -61,7 +63,7 @@ for (const [outer, request, inner] of [
     const action = t.mock.fn(() => call(store, inner, ...parameters[inner]));
     await call(storeOf(interrupted(request, action)), outer, ...parameters[outer]);
     assert.equal(action.mock.callCount(), 1);
-    assert.equal(await raw.value(`live/${id}`), undefined);
+    assert.equal(await raw.value(keyOf("live", id)), undefined);
   });
 }
 
@@ -69,13 +71,13 @@ test("a retried touch that finds no value is no error", async () => {
   const id = await saved();
   const nodes = interrupted(/^PATCH .*live/, () => call(store, "destroy", id).then(lose));
   await call(storeOf(nodes), "touch", id, lasting(2));
-  assert.equal(await raw.value(`live/${id}`), undefined);
+  assert.equal(await raw.value(keyOf("live", id)), undefined);
 });
 
 test("a stale touch does not shorten a session", async () => {
   const id = await saved(lasting(30));
   await call(store, "touch", id, lasting(1));
-  assert.equal(await daysLeft(`live/${id}`), 30);
+  assert.equal(await daysLeft(keyOf("live", id)), 30);
 });
 
 for (const other of ["set", "touch"]) {
@@ -83,7 +85,7 @@ for (const other of ["set", "touch"]) {
     const id = await saved();
     const nodes = interrupted(/^PATCH .*live/, () => call(store, other, id, lasting(30)));
     await call(storeOf(nodes), "touch", id, lasting(2));
-    assert.equal(await daysLeft(`live/${id}`), 30);
+    assert.equal(await daysLeft(keyOf("live", id)), 30);
   });
 }
 
@@ -134,12 +136,26 @@ test("an unchanged session takes one request, until a touch extends it by a fift
   await call(counting, "touch", id, lasting(101));
   assert.deepEqual(requests, ["POST"]);
   await call(counting, "touch", id, lasting(103));
-  assert.equal(await daysLeft(`live/${id}`), 103);
+  assert.equal(await daysLeft(keyOf("live", id)), 103);
 });
 
 test("a touch extends a session that was shortened after it was read", async () => {
   const id = await saved(lasting(30));
   await call(store, "get", id);
   await Promise.all([call(store, "set", id, lasting(1)), call(store, "touch", id, lasting(30))]);
-  assert.equal(await daysLeft(`live/${id}`), 30);
+  assert.equal(await daysLeft(keyOf("live", id)), 30);
+});
+
+test("a session under its plain id, as 0.6.0 stored it, is not found", async () => {
+  const id = unique();
+  await raw.put(`live/${id}`, JSON.stringify(lasting(1)));
+  assert.equal(await call(store, "get", id), null);
+});
+
+test("the first generation of Fastify is returned, although it is not stored", async () => {
+  const id = unique();
+  const session = { __fastifySessionMetadata: { generation: id } };
+  await call(store, "set", id, session);
+  assert.ok(!(await raw.value(keyOf("live", id))).includes(id));
+  assert.deepEqual(await call(store, "get", id), session);
 });

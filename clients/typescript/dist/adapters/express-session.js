@@ -2,7 +2,7 @@
 import expressSession from "express-session";
 import { checkOptions, milliseconds } from "../options.js";
 import { Backend, clientOf, merge } from "./backend.js";
-import { generationIn, keysOf, remainingMs, StoredSession } from "./sessions.js";
+import { fromStored, generationIn, keysOf, remainingMs, StoredSession, toStored, } from "./sessions.js";
 /** A touch is skipped unless it extends a session by this share of its lifetime. */
 const LEAST_EXTENSION = 0.02;
 /** A touch follows the read of the same request, so only the latest reads matter. */
@@ -25,12 +25,12 @@ export class SessionStore extends expressSession.Store {
     get(id, callback) {
         callBack(callback, async () => {
             const json = await this.backend.order.read(id, () => this.find(id));
-            return json === undefined ? null : JSON.parse(json);
+            return json === undefined ? null : fromStored(id, json);
         });
     }
     set(id, session, callback) {
         callBack(callback, async () => {
-            const json = JSON.stringify(session);
+            const json = toStored(id, session);
             const store = () => this.change(id, (stored) => stored.set(json));
             // A marker may hide a generation, so a later read can't take its value from this save.
             if (generationIn(json) === undefined)
@@ -42,7 +42,7 @@ export class SessionStore extends expressSession.Store {
     /** For Fastify. Fails with the code `ENOENT` if the session was destroyed or regenerated. */
     compareAndSet(id, generation, session, callback) {
         callBack(callback, async () => {
-            const json = JSON.stringify(session);
+            const json = toStored(id, session);
             await this.write(id, (stored) => stored.compareAndSet(generation, json));
         });
     }

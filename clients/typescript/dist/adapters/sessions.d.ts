@@ -9,7 +9,7 @@ export interface SessionFields {
         readonly generation: string;
     };
 }
-/** The keys of one session. */
+/** The keys of one session. Its methods take and return stored JSON, as `toStored` makes it. */
 export declare class StoredSession {
     private readonly bucket;
     private readonly id;
@@ -22,7 +22,7 @@ export declare class StoredSession {
     /** Returns false if the session has ended or expired. */
     set(json: string): Promise<boolean>;
     /** Saves a session of Fastify. Throws `ENOENT` unless the stored one has the expected generation. */
-    compareAndSet(expected: string, json: string): Promise<void>;
+    compareAndSet(generation: string, json: string): Promise<void>;
     /** Only extends the expiry, because a slow request may have an outdated cookie. */
     touch(session: SessionFields): Promise<void>;
     /** Writes the marker first. A concurrent save then either sees the marker, or precedes the delete. */
@@ -37,6 +37,10 @@ export declare class StoredSession {
 }
 /** The keys of a session's value, and of the marker of its end. */
 export declare function keysOf(id: string): [live: string, ended: string];
+/** Converts a session to JSON without its id, which Fastify uses as the first generation. */
+export declare function toStored(id: string, session: object): string;
+/** Reverses `toStored`. */
+export declare function fromStored(id: string, json: string): object;
 /** How long a session should live from now on. */
 export declare function remainingMs({ cookie }: SessionFields, defaultTtlMs: number): number;
 /** The generation of a session of Fastify. */

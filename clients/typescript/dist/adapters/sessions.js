@@ -1,4 +1,5 @@
 // Web sessions in a bucket. With `lww`, a slow save could undo a logout, so markers hide ended sessions.
+import { hash } from "node:crypto";
 import { Conflict } from "../errors.js";
 import { UNITS_MS } from "../options.js";
 import { ttlOf } from "./backend.js";
@@ -6,7 +7,7 @@ import { retryFailedCondition } from "./failures.js";
 /** The time by which a marker outlives its session, for slow requests and late replication. */
 const MARGIN_MS = UNITS_MS.d;
 const MOST_ATTEMPTS = 3;
-/** The keys of one session. */
+/** The keys of one session. Its methods take and return stored JSON, as `toStored` makes it. */
 export class StoredSession {
     bucket;
     id;
@@ -43,7 +44,8 @@ export class StoredSession {
         return !(await this.deleteIfEnded());
     }
     /** Saves a session of Fastify. Throws `ENOENT` unless the stored one has the expected generation. */
-    async compareAndSet(expected, json) {
+    async compareAndSet(generation, json) {
+        const expected = generation === this.id ? hashOf(this.id) : generation;
         const previous = await this.replace(expected, json);
         // `update` skips an unchanged value, and so would not renew it.
         if (previous.value === json)
@@ -113,15 +115,41 @@ export class StoredSession {
         return exists;
     }
     generationOf(json) {
-        return generationIn(json) ?? this.id;
+        return generationIn(json) ?? hashOf(this.id);
     }
     replaced(generation) {
-        return `replaced/${this.id}/${generation}`;
+        return `replaced/${hashOf(this.id)}/${hashOf(generation)}`;
     }
 }
 /** The keys of a session's value, and of the marker of its end. */
 export function keysOf(id) {
-    return [`live/${id}`, `ended/${id}`];
+    const name = hashOf(id);
+    return [`live/${name}`, `ended/${name}`];
+}
+/** Keys appear in errors, logs and the web UI. With a hash, nobody can make a cookie from them. */
+function hashOf(id) {
+    return hash("sha256", id);
+}
+/** Converts a session to JSON without its id, which Fastify uses as the first generation. */
+export function toStored(id, session) {
+    const json = JSON.stringify(session);
+    if (generationIn(json) !== id)
+        return json;
+    return JSON.stringify(withGeneration(JSON.parse(json), hashOf(id)));
+}
+/** Reverses `toStored`. */
+export function fromStored(id, json) {
+    const session = JSON.parse(json);
+    const generation = session.__fastifySessionMetadata?.generation;
+    return generation !== undefined && generation === hashOf(id)
+        ? withGeneration(session, id)
+        : session;
+}
+function withGeneration(session, generation) {
+    return {
+        ...session,
+        __fastifySessionMetadata: { ...session.__fastifySessionMetadata, generation },
+    };
 }
 /** How long a session should live from now on. */
 export function remainingMs({ cookie }, defaultTtlMs) {

@@ -3,7 +3,14 @@
 import expressSession from "express-session";
 import { checkOptions, type Duration, milliseconds } from "../options.js";
 import { Backend, clientOf, merge, type Nodes } from "./backend.js";
-import { generationIn, keysOf, remainingMs, StoredSession } from "./sessions.js";
+import {
+  fromStored,
+  generationIn,
+  keysOf,
+  remainingMs,
+  StoredSession,
+  toStored,
+} from "./sessions.js";
 
 /** The options of a `SessionStore`. */
 export interface SessionStoreOptions {
@@ -44,13 +51,13 @@ export class SessionStore extends expressSession.Store {
   override get(id: string, callback: Callback): void {
     callBack(callback, async () => {
       const json = await this.backend.order.read(id, () => this.find(id));
-      return json === undefined ? null : JSON.parse(json);
+      return json === undefined ? null : fromStored(id, json);
     });
   }
 
   override set(id: string, session: object, callback?: Callback): void {
     callBack(callback, async () => {
-      const json = JSON.stringify(session);
+      const json = toStored(id, session);
       const store = () => this.change(id, (stored) => stored.set(json));
       // A marker may hide a generation, so a later read can't take its value from this save.
       if (generationIn(json) === undefined) await this.backend.order.save(id, json, store);
@@ -61,7 +68,7 @@ export class SessionStore extends expressSession.Store {
   /** For Fastify. Fails with the code `ENOENT` if the session was destroyed or regenerated. */
   compareAndSet(id: string, generation: string, session: object, callback?: Callback): void {
     callBack(callback, async () => {
-      const json = JSON.stringify(session);
+      const json = toStored(id, session);
       await this.write(id, (stored) => stored.compareAndSet(generation, json));
     });
   }

@@ -1,5 +1,6 @@
 // Web sessions in a bucket. With `lww`, a slow save could undo a logout, so markers hide ended sessions.
 
+import { hash } from "node:crypto";
 import type { Bucket } from "../bucket.js";
 import type { Entry } from "../entry.js";
 import { Conflict } from "../errors.js";
@@ -19,7 +20,7 @@ export interface SessionFields {
 const MARGIN_MS = UNITS_MS.d;
 const MOST_ATTEMPTS = 3;
 
-/** The keys of one session. */
+/** The keys of one session. Its methods take and return stored JSON, as `toStored` makes it. */
 export class StoredSession {
   private readonly live: string;
   private readonly ended: string;
@@ -57,7 +58,8 @@ export class StoredSession {
   }
 
   /** Saves a session of Fastify. Throws `ENOENT` unless the stored one has the expected generation. */
-  async compareAndSet(expected: string, json: string): Promise<void> {
+  async compareAndSet(generation: string, json: string): Promise<void> {
+    const expected = generation === this.id ? hashOf(this.id) : generation;
     const previous = await this.replace(expected, json);
     // `update` skips an unchanged value, and so would not renew it.
     if (previous.value === json) await this.touch(JSON.parse(json));
@@ -122,17 +124,46 @@ export class StoredSession {
   }
 
   private generationOf(json: string): string {
-    return generationIn(json) ?? this.id;
+    return generationIn(json) ?? hashOf(this.id);
   }
 
   private replaced(generation: string): string {
-    return `replaced/${this.id}/${generation}`;
+    return `replaced/${hashOf(this.id)}/${hashOf(generation)}`;
   }
 }
 
 /** The keys of a session's value, and of the marker of its end. */
 export function keysOf(id: string): [live: string, ended: string] {
-  return [`live/${id}`, `ended/${id}`];
+  const name = hashOf(id);
+  return [`live/${name}`, `ended/${name}`];
+}
+
+/** Keys appear in errors, logs and the web UI. With a hash, nobody can make a cookie from them. */
+function hashOf(id: string): string {
+  return hash("sha256", id);
+}
+
+/** Converts a session to JSON without its id, which Fastify uses as the first generation. */
+export function toStored(id: string, session: object): string {
+  const json = JSON.stringify(session);
+  if (generationIn(json) !== id) return json;
+  return JSON.stringify(withGeneration(JSON.parse(json), hashOf(id)));
+}
+
+/** Reverses `toStored`. */
+export function fromStored(id: string, json: string): object {
+  const session: SessionFields = JSON.parse(json);
+  const generation = session.__fastifySessionMetadata?.generation;
+  return generation !== undefined && generation === hashOf(id)
+    ? withGeneration(session, id)
+    : session;
+}
+
+function withGeneration(session: SessionFields, generation: string): SessionFields {
+  return {
+    ...session,
+    __fastifySessionMetadata: { ...session.__fastifySessionMetadata, generation },
+  };
 }
 
 /** How long a session should live from now on. */

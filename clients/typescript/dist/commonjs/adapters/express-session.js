@@ -24,12 +24,12 @@ class SessionStore extends express_session_1.default.Store {
     get(id, callback) {
         callBack(callback, async () => {
             const json = await this.backend.order.read(id, () => this.find(id));
-            return json === undefined ? null : JSON.parse(json);
+            return json === undefined ? null : (0, sessions_js_1.fromStored)(id, json);
         });
     }
     set(id, session, callback) {
         callBack(callback, async () => {
-            const json = JSON.stringify(session);
+            const json = (0, sessions_js_1.toStored)(id, session);
             const store = () => this.change(id, (stored) => stored.set(json));
             if ((0, sessions_js_1.generationIn)(json) === undefined)
                 await this.backend.order.save(id, json, store);
@@ -39,7 +39,7 @@ class SessionStore extends express_session_1.default.Store {
     }
     compareAndSet(id, generation, session, callback) {
         callBack(callback, async () => {
-            const json = JSON.stringify(session);
+            const json = (0, sessions_js_1.toStored)(id, session);
             await this.write(id, (stored) => stored.compareAndSet(generation, json));
         });
     }

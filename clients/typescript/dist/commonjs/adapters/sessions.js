@@ -2,8 +2,11 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.StoredSession = void 0;
 exports.keysOf = keysOf;
+exports.toStored = toStored;
+exports.fromStored = fromStored;
 exports.remainingMs = remainingMs;
 exports.generationIn = generationIn;
+const node_crypto_1 = require("node:crypto");
 const errors_js_1 = require("../errors.js");
 const options_js_1 = require("../options.js");
 const backend_js_1 = require("./backend.js");
@@ -42,7 +45,8 @@ class StoredSession {
         await this.bucket.put(this.live, json, { ttl: (0, backend_js_1.ttlOf)(ms), contentType: "application/json" });
         return !(await this.deleteIfEnded());
     }
-    async compareAndSet(expected, json) {
+    async compareAndSet(generation, json) {
+        const expected = generation === this.id ? hashOf(this.id) : generation;
         const previous = await this.replace(expected, json);
         if (previous.value === json)
             await this.touch(JSON.parse(json));
@@ -105,15 +109,38 @@ class StoredSession {
         return exists;
     }
     generationOf(json) {
-        return generationIn(json) ?? this.id;
+        return generationIn(json) ?? hashOf(this.id);
     }
     replaced(generation) {
-        return `replaced/${this.id}/${generation}`;
+        return `replaced/${hashOf(this.id)}/${hashOf(generation)}`;
     }
 }
 exports.StoredSession = StoredSession;
 function keysOf(id) {
-    return [`live/${id}`, `ended/${id}`];
+    const name = hashOf(id);
+    return [`live/${name}`, `ended/${name}`];
+}
+function hashOf(id) {
+    return (0, node_crypto_1.hash)("sha256", id);
+}
+function toStored(id, session) {
+    const json = JSON.stringify(session);
+    if (generationIn(json) !== id)
+        return json;
+    return JSON.stringify(withGeneration(JSON.parse(json), hashOf(id)));
+}
+function fromStored(id, json) {
+    const session = JSON.parse(json);
+    const generation = session.__fastifySessionMetadata?.generation;
+    return generation !== undefined && generation === hashOf(id)
+        ? withGeneration(session, id)
+        : session;
+}
+function withGeneration(session, generation) {
+    return {
+        ...session,
+        __fastifySessionMetadata: { ...session.__fastifySessionMetadata, generation },
+    };
 }
 function remainingMs({ cookie }, defaultTtlMs) {
     return cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : defaultTtlMs;
