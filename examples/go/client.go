@@ -27,6 +27,11 @@ var (
 	ErrMaybeWritten = errors.New("the write may have been done")
 )
 
+// httpClient follows no redirect. Otherwise it would send the token on, even from https to http.
+var httpClient = &http.Client{
+	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+}
+
 // Client calls a Starling cluster. It is safe for concurrent use.
 // Calls retry until their context ends, so give the context a deadline.
 type Client struct {
@@ -204,7 +209,7 @@ func (c *Client) send(ctx context.Context, node string, req request) (response, 
 	if c.Token != "" {
 		out.Header.Set("Authorization", "Bearer "+c.Token)
 	}
-	res, err := http.DefaultClient.Do(out)
+	res, err := httpClient.Do(out)
 	if err != nil {
 		return response{}, err
 	}

@@ -97,6 +97,18 @@ func tally(values [][]byte) ([]byte, error) {
 	return append(bytes.Join(values, nil), '1'), nil
 }
 
+func TestARedirectDoesNotGetTheToken(t *testing.T) {
+	f := newFixture(t, "go-ordinary")
+	elsewhere := f.serve(func(_ http.ResponseWriter, r *http.Request) {
+		t.Errorf("the redirect was followed, with %q", r.Header.Get("Authorization"))
+	})
+	node := f.serve(http.RedirectHandler(elsewhere, http.StatusTemporaryRedirect).ServeHTTP)
+	client := &Client{Nodes: []string{node}, Token: "secret"}
+	if _, err := client.Get(f.ctx, f.bucket, f.key); err == nil {
+		t.Fatal("a redirect passed for a value")
+	}
+}
+
 func TestAWriteWhoseResponseIsLostIsAppliedOnce(t *testing.T) {
 	inOrdinaryAndExactBucket(t, func(f fixture) {
 		var lost atomic.Bool

@@ -67,7 +67,8 @@ export class Client {
     }
     const headers: Record<string, string> = token ? { Authorization: `Bearer ${token}` } : {};
     const log = options.log ?? { warn: (message) => console.warn(message) };
-    const transport = new Transport(parseNodes(nodes), headers, log, world);
+    const urls = parseNodes(nodes, { hasToken: token !== undefined });
+    const transport = new Transport(urls, headers, log, world);
     this.origin = { transport, defaults: { timeout, consistency } };
   }
 

@@ -31,7 +31,8 @@ impl Address {
 
     fn parse(text: &str) -> Result<Self, Error> {
         let wrong = || {
-            let right = "write it as http://localhost:7070";
+            let right =
+                "write https://HOST:PORT, or http://HOST:PORT to send data and tokens unencrypted";
             Error::Invalid(format!("{text:?} is not a node's address: {right}"))
         };
         let uri: Uri = text.parse().map_err(|_| wrong())?;
@@ -87,6 +88,14 @@ mod tests {
         let wrong = ["", "localhost:7070", "ftp://a", "http://", "http://a:0", "http://a:70700"];
         for text in wrong.into_iter().chain(["http://u:p@a", "http://a?b", "http://a/#b"]) {
             assert!(matches!(read(text), Err(Error::Invalid(_))), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_address_without_a_scheme_is_refused_with_both_remedies() {
+        for text in ["db-1:7070", "10.0.0.1:7070", "//db-1:7070", "https://db-1:7070,db-2:7070"] {
+            let error = Address::parse_all(text).unwrap_err().to_string();
+            assert!(error.contains("write https://HOST:PORT, or http://HOST:PORT"), "{error}");
         }
     }
 }

@@ -58,7 +58,8 @@ class Client {
         }
         const headers = token ? { Authorization: `Bearer ${token}` } : {};
         const log = options.log ?? { warn: (message) => console.warn(message) };
-        const transport = new transport_js_1.Transport((0, addresses_js_1.parseNodes)(nodes), headers, log, world);
+        const urls = (0, addresses_js_1.parseNodes)(nodes, { hasToken: token !== undefined });
+        const transport = new transport_js_1.Transport(urls, headers, log, world);
         this.origin = { transport, defaults: { timeout, consistency } };
     }
     get log() {
