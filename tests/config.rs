@@ -53,7 +53,7 @@ fn the_settings_of_the_package_load_with_and_without_their_comments() {
     let in_a_cluster = load(edited.path().to_str().expect("UTF-8"));
     assert_eq!(in_a_cluster.initial_nodes.len(), 3);
     assert_eq!(in_a_cluster.initial_nodes[0].peer, in_a_cluster.advertise_peer);
-    assert_eq!(in_a_cluster.auth, AuthMode::Enforce);
+    assert_eq!(in_a_cluster.auth, Some(AuthMode::Enforce));
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn production_spans_zones_and_logs_for_machines() {
     assert_eq!(settings.zone.as_str(), "zone-a");
     assert_eq!(settings.log.format, LogFormat::Json);
     assert_eq!(settings.cluster_secrets.iter().flatten().count(), 1);
-    assert_eq!(settings.auth, AuthMode::Enforce);
+    assert_eq!(settings.auth, Some(AuthMode::Enforce));
     let file = examples().join("production.toml");
     let as_it_is = Settings::load(Some(&file), std::iter::empty(), Overrides::default());
     let warnings = as_it_is.expect("it starts").warnings.concat();

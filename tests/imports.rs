@@ -61,7 +61,7 @@ const NODE: &Parts = &[
     ("greeting", "disk peers start_error"),
     ("cluster", "disk replica peers exact transfer greeting"),
     ("cluster/startup", "disk replica peers transfer start_error greeting cluster"),
-    ("access", "cluster"),
+    ("access", "peers cluster"),
     ("sites", "disk replica peers links coordinator transfer changes start_error cluster"),
     ("buckets", "replica peers coordinator exact start_error cluster sites"),
     ("overview", "disk replica peers links exact repair transfer cluster buckets"),

@@ -41,6 +41,8 @@ pub enum Code {
     InvitationExpired,
     /// A web page from another origin attempts a write.
     ForeignOrigin,
+    /// A request without a token names a host that is not the node's.
+    ForeignHost,
     /// Nothing is stored under the key.
     NotFound,
     /// The version asked for is no longer there.

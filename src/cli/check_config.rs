@@ -52,6 +52,12 @@ fn check(args: &CheckConfigArgs) -> anyhow::Result<(Loaded, Option<MemoryPlan>)>
     if let Some(placeholder) = loaded.settings.placeholder() {
         anyhow::bail!("{}: {placeholder}", args.file.display());
     }
+    if loaded.settings.may_found() {
+        loaded.settings.check_own_auth()?;
+    }
+    // Only a warning, because the secret is best kept in the environment.
+    let credentials = loaded.settings.check_first_credentials();
+    loaded.warnings.extend(credentials.err().map(|lack| lack.to_string()));
     if let Some(files) = loaded.settings.tls.files(&loaded.settings.id) {
         loaded.warnings.extend(Credentials::open(files)?.oddities());
     }

@@ -54,7 +54,8 @@ pub(super) struct ServerArgs {
     /// Join without waiting for an operator
     #[arg(long)]
     auto_join: bool,
-    /// Whether callers need a token: off, warn or enforce
+    /// Whether callers need a token: enforce, warn or off. By default a node follows its cluster. The first nodes need
+    /// this flag or the setting if they listen beyond loopback
     #[arg(long, value_name = "MODE")]
     auth: Option<String>,
     /// Web origins that may use this node from a browser, such as http://localhost:3000

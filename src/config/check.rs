@@ -8,14 +8,12 @@ use tracing_subscriber::EnvFilter;
 
 use super::collector::CollectorUrl;
 use super::section::Findings;
-use super::settings::{BucketSettings, Secret, Settings};
+use super::settings::{BucketSettings, Settings};
 use super::value::MIN_SECRET_BYTES;
 use starling_peer::PeerAddress;
 
 /// The upper bound of `max_value_bytes`. A whole value is held in memory, once for each replica.
 const MAX_VALUE_BYTES: usize = 256 << 20;
-/// The placeholder secrets of the examples in `config/`.
-const PLACEHOLDERS: [&str; 1] = ["replace-me: 16 bytes or more"];
 /// With a smaller block cache, every read would go to the disk.
 const MIN_BLOCK_CACHE_BYTES: usize = 1 << 20;
 /// With smaller memtables, a file would be written after every few writes.
@@ -46,7 +44,7 @@ pub(super) fn together(settings: &mut Settings, findings: &mut Findings) {
 
 /// Warnings about settings that are allowed, but probably not meant.
 pub(super) fn oddities(settings: &Settings) -> Vec<String> {
-    let mut warnings: Vec<String> = placeholder(settings).map(Into::into).into_iter().collect();
+    let mut warnings: Vec<String> = settings.placeholder().map(Into::into).into_iter().collect();
     if settings.auto_join && settings.named_peers().is_empty() {
         warnings.push("auto_join does nothing without join or initial_nodes".to_owned());
     }
@@ -54,8 +52,8 @@ pub(super) fn oddities(settings: &Settings) -> Vec<String> {
         && secret.as_bytes().contains(&b',')
         && secret.as_bytes().split(|byte| *byte == b',').all(|part| part.len() >= MIN_SECRET_BYTES)
     {
-        let warning = "cluster.secret is one secret with a comma in it; several must be given as a list, in the \
-        settings file";
+        let warning = "cluster.secret is one secret with a comma in it; several must be given as a list: \
+        [\"OLD\", \"NEW\"]";
         warnings.push(warning.to_owned());
     }
     if let Some(elsewhere) = heard_only_here(settings) {
@@ -156,16 +154,6 @@ fn grace(settings: &Settings, findings: &mut Findings) {
         );
         findings.clash("gc_grace", message);
     }
-}
-
-/// Returns a warning if a secret is the public placeholder from the examples.
-pub(super) fn placeholder(settings: &Settings) -> Option<&'static str> {
-    let is_placeholder =
-        |secret: &Secret| PLACEHOLDERS.iter().any(|text| text.as_bytes() == secret.as_bytes());
-    settings.cluster_secrets.iter().flatten().any(is_placeholder).then_some(
-        "`cluster.secret`: is the placeholder of the examples, which everybody knows; make a secret with \
-         `head -c 32 /dev/urandom | base64`, and give it to all nodes",
-    )
 }
 
 fn ports(settings: &Settings, findings: &mut Findings) {

@@ -1,14 +1,14 @@
 //! Settings from environment variables. A variable's name is `STARLING_` and the setting's key in capitals, with
 //! underscores for dots.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
-use super::error::{Origin, nearest};
+use super::error::{Origin, Problem, SettingError, nearest};
 use super::value::{Sourced, Table, Value};
 
 /// The dotted keys of all single-valued settings. Per-bucket settings can be set only in the file, because bucket names
 /// are not valid in variable names.
-pub(super) const KEYS: [&str; 72] = [
+pub(super) const KEYS: [&str; 73] = [
     "id",
     "http",
     "peer",
@@ -26,6 +26,7 @@ pub(super) const KEYS: [&str; 72] = [
     "replication_factor",
     "cluster.secret",
     "auth",
+    "allowed_hosts",
     "cors.origins",
     "durability",
     "read_repair",
@@ -84,7 +85,11 @@ pub(super) const KEYS: [&str; 72] = [
 ];
 
 /// `STARLING_` variables that are not settings.
-const OTHERS: [&str; 6] = [
+const OTHERS: [&str; 10] = [
+    "STARLING_BINARY",
+    "STARLING_CLAIMS",
+    "STARLING_HISTORY_OPTIONS",
+    "STARLING_HISTORY_TARGET",
     "STARLING_NODE",
     "STARLING_TOKEN",
     "STARLING_TOKEN_FILE",
@@ -98,23 +103,37 @@ pub(super) fn variable_of(key: &str) -> String {
     format!("STARLING_{}", key.replace('.', "_").to_uppercase())
 }
 
-/// Overrides the settings in `table` with the environment. Returns a warning for each unknown `STARLING_` variable.
+/// Overrides the settings in `table` with the environment. Returns an error for each unknown `STARLING_` variable.
 pub(super) fn overlay(
     table: &mut Table,
     variables: impl Iterator<Item = (OsString, OsString)>,
-) -> Vec<String> {
-    let mut warnings = Vec::new();
+) -> Vec<SettingError> {
+    let mut errors = Vec::new();
     for (name, value) in variables {
         let Some(name) = name.to_str().filter(|name| name.starts_with("STARLING_")) else {
             continue;
         };
         match KEYS.iter().find(|key| variable_of(key) == name) {
             Some(key) => set(table, key, Origin::Variable(name.into()), word(value)),
-            None if OTHERS.contains(&name) => {}
-            None => warnings.push(unknown(name)),
+            None if OTHERS.contains(&name) || is_of_service(name, &value) => {}
+            None => errors.push(unknown(name)),
         }
     }
-    warnings
+    errors
+}
+
+/// Whether Kubernetes has made this variable, for a service whose name begins with `starling`.
+fn is_of_service(name: &str, value: &OsStr) -> bool {
+    let is_protocol = |word: &str| ["TCP", "UDP", "SCTP"].contains(&&*word.to_uppercase());
+    let scheme = value.to_str().and_then(|value| value.split_once("://")).map(|(scheme, _)| scheme);
+    let words: Vec<&str> = name.split('_').collect();
+    let is_of_port = |[port, number, protocol]: &[&str; 3]| {
+        *port == "PORT" && number.parse::<u16>().is_ok() && is_protocol(protocol)
+    };
+    name.ends_with("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || (name.ends_with("_PORT") && scheme.is_some_and(is_protocol))
+        || words.array_windows().any(is_of_port)
 }
 
 /// Converts an environment variable's value. Non-UTF-8 text becomes `Value::Other`, which every setting rejects and
@@ -137,12 +156,9 @@ pub(super) fn set(table: &mut Table, key: &str, origin: Origin, value: Value) {
     }
 }
 
-fn unknown(name: &str) -> String {
-    let names: Vec<String> = KEYS.iter().map(|key| variable_of(key)).collect();
-    let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let hint = nearest(name, &names).map(|near| format!("; did you mean {near}?"));
-    format!(
-        "environment variable {name} is not a setting and is ignored{}",
-        hint.unwrap_or_default()
-    )
+fn unknown(name: &str) -> SettingError {
+    let settings: Vec<String> = KEYS.iter().map(|key| variable_of(key)).collect();
+    let names: Vec<&str> = settings.iter().map(String::as_str).chain(OTHERS).collect();
+    let problem = Problem::Unknown { nearest: nearest(name, &names) };
+    SettingError { origin: Origin::Variable(name.into()), key: String::new(), problem }
 }

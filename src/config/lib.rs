@@ -6,6 +6,7 @@
 //!
 //! This crate must never contain the state of a running node, or open its ports or its store.
 
+mod access;
 mod check;
 mod collector;
 mod environment;

@@ -17,7 +17,8 @@ use super::settings::{
     StreamingSettings, TlsSettings, TraceSettings,
 };
 use super::value::{
-    Count, DurationOrZero, FromValue, SecretOrNone, ServiceName, Share, Size, Sourced, Table, Value,
+    Count, DurationOrZero, FromValue, HostName, SecretOrNone, ServiceName, Share, Size, Sourced,
+    Table, Value,
 };
 use starling_peer::PeerAddress;
 use starling_types::{Bucket, BucketPattern, NodeId, WebOrigin};
@@ -101,7 +102,7 @@ impl Settings {
     ) -> Result<Loaded, SettingsErrors> {
         let mut findings = Findings::default();
         let mut table = file.map(|p| file::read(p, &mut findings.errors)).unwrap_or_default();
-        let mut warnings = environment::overlay(&mut table, environment);
+        findings.errors.extend(environment::overlay(&mut table, environment));
         let invited = flags.invited.clone();
         flags.overlay(&mut table);
         invitation::underlay(&mut table, invited, &mut findings.errors);
@@ -110,7 +111,7 @@ impl Settings {
         let mut settings = read(root);
         check::together(&mut settings, &mut findings);
         SettingsErrors::check(findings.errors)?;
-        warnings.extend(check::oddities(&settings));
+        let warnings = check::oddities(&settings);
         Ok(Loaded { settings, warnings, given: findings.origins.into_keys().collect() })
     }
 }
@@ -150,7 +151,8 @@ fn read(mut root: Section<'_>) -> Settings {
         partitions: root.take("partitions").unwrap_or_default(),
         replication_factor: root.take("replication_factor").unwrap_or_default(),
         cluster_secrets: cluster_secrets(root.take_section("cluster")),
-        auth: root.take("auth").unwrap_or_default(),
+        auth: root.take("auth"),
+        allowed_hosts: allowed_hosts(&mut root),
         cors_origins: cors_origins(root.take_section("cors")),
         durability: root.take("durability").unwrap_or_default(),
         read_repair: root.take("read_repair").unwrap_or_default(),
@@ -204,9 +206,14 @@ fn size(section: &mut Section<'_>, name: &'static str, default: u64) -> usize {
 }
 
 fn cluster_secrets(mut section: Section<'_>) -> Vec<Option<Secret>> {
-    let secrets = section.take_some("secret", |secret: Secret| SecretOrNone(Some(secret)));
+    let secrets = section.take_some("secret");
     section.finish();
     secrets.into_iter().map(|SecretOrNone(secret)| secret).collect()
+}
+
+fn allowed_hosts(root: &mut Section<'_>) -> Vec<String> {
+    let hosts = list(root, "allowed_hosts", "must be a list such as [\"db.example.com\"]");
+    hosts.into_iter().map(|HostName(name)| name).collect()
 }
 
 fn cors_origins(mut section: Section<'_>) -> Vec<WebOrigin> {

@@ -72,14 +72,18 @@ impl<'f> Section<'f> {
         self.take(name)
     }
 
-    /// Takes one value, or a list of values. Invalid values are reported and left out.
-    pub(super) fn take_some<One: FromValue, Item: FromValue>(
-        &mut self,
-        name: &'static str,
-        of_one: impl FnOnce(One) -> Item,
-    ) -> Vec<Item> {
+    /// Takes one value, or a list of values. Invalid values are reported and left out. A value may have commas, so a
+    /// variable writes the list as a file does.
+    pub(super) fn take_some<Item: FromValue>(&mut self, name: &'static str) -> Vec<Item> {
+        if let Some(Sourced { value, origin }) = self.entries.get_mut(name)
+            && let Value::Word(word) = value
+            && word.starts_with('[')
+            && word.trim_end().ends_with(']')
+        {
+            *value = list_in(word, origin);
+        }
         if !matches!(self.entries.get(name), Some(Sourced { value: Value::List(_), .. })) {
-            return self.take::<One>(name).map(of_one).into_iter().collect();
+            return self.take(name).into_iter().collect();
         }
         let mut items = Vec::new();
         for (key, Sourced { value, origin }) in self.take_list(name, Item::EXPECTED) {
@@ -211,4 +215,14 @@ fn split(word: &str, origin: &Origin) -> Vec<Sourced> {
     let parts = word.split(',').map(str::trim).filter(|part| !part.is_empty());
     let sourced = |part: &str| Sourced { value: Value::Word(part.into()), origin: origin.clone() };
     parts.map(sourced).collect()
+}
+
+/// Reads a TOML list of texts. A list that has lost its quotes to a shell must not pass as one text.
+fn list_in(word: &str, origin: &Origin) -> Value {
+    let parsed = toml::de::ValueDeserializer::parse(word.trim_end());
+    let Ok(texts) = parsed.and_then(<Vec<String> as serde::Deserialize>::deserialize) else {
+        return Value::Other("a list without quotes".into());
+    };
+    let sourced = |text| Sourced { value: Value::Text(text), origin: origin.clone() };
+    Value::List(texts.into_iter().map(sourced).collect())
 }

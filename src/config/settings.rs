@@ -54,13 +54,16 @@ pub struct Settings {
     pub partitions: PartitionCount,
     /// `replication_factor`: N. Default 3.
     pub replication_factor: ReplicationFactor,
-    /// `cluster.secret`: the key that signs context tokens, 16 bytes or more and the same on all nodes. Without it the
-    /// cluster id is used, which guards against accidents but not attackers. May be a list: the first secret signs, and
-    /// all are accepted. `""` (here `None`) means no secret.
+    /// `cluster.secret`: 16 bytes or more, the same on all nodes. Nodes without TLS prove it to each other, and it
+    /// signs context tokens. Without it the cluster id signs, which guards against accidents but not attackers. May be
+    /// a list: the first secret signs, and all are accepted. `""` (here `None`) means no secret.
     pub cluster_secrets: Vec<Option<Secret>>,
     /// `auth`: whether callers need a token or a client certificate: `off`, `warn` (all are served, and violations are
-    /// counted and logged) or `enforce`. Default `off`.
-    pub auth: AuthMode,
+    /// counted and logged) or `enforce`. Without it, the node follows its cluster. If no member has it, it is `off` on
+    /// loopback, and an error beyond.
+    pub auth: Option<AuthMode>,
+    /// `allowed_hosts`: further names under which clients without a token may reach this node. Default: none.
+    pub allowed_hosts: Vec<String>,
     /// `cors.origins`: other web origins that may use this node from a browser, such as `https://shop.example`.
     /// Default: none.
     pub cors_origins: Vec<WebOrigin>,
@@ -363,16 +366,6 @@ impl Settings {
     /// How many bytes the siblings of a key may have together: two to eight times `max_value_bytes`.
     pub fn max_siblings_bytes(&self) -> usize {
         self.affordable_record_bytes.clamp(2 * self.max_value_bytes, 8 * self.max_value_bytes)
-    }
-
-    /// Whether clients on other machines are served without authentication.
-    pub fn is_open(&self) -> bool {
-        self.auth == AuthMode::Off && !self.http.ip().is_loopback()
-    }
-
-    /// A warning if a secret is the placeholder from the examples. The node starts anyway.
-    pub fn placeholder(&self) -> Option<&'static str> {
-        super::check::placeholder(self)
     }
 
     /// The properties of a bucket: its own, or the default.

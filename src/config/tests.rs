@@ -169,12 +169,36 @@ fn each_key_of_the_environment_is_a_setting() {
 }
 
 #[test]
-fn unknown_variables_warn_and_known_non_settings_do_not() {
-    let variables = [("STARLING_HTPP", "x"), ("STARLING_NODE", "http://x"), ("HOME", "/root")];
+fn a_misspelt_variable_is_an_error() {
+    let error_of = |name, value| {
+        let loaded = load_all("", &[(name, value)], Overrides::default());
+        loaded.expect_err(name).to_string()
+    };
+    let error = error_of("STARLING_HTPP", "x");
+    assert!(error.contains("STARLING_HTPP: there is no such setting"), "{error}");
+    assert!(error.contains("did you mean `STARLING_HTTP`?"), "{error}");
+    for name in ["STARLING_AUTH_MODE", "STARLING_SECRET", "STARLING_PORT", "STARLING_HTTP_PORT"] {
+        assert!(error_of(name, "7070").contains(name));
+    }
+}
+
+#[test]
+fn the_variables_of_commands_and_of_kubernetes_services_are_ignored() {
+    let variables = [
+        ("HOME", "/root"),
+        ("STARLING_NODE", "http://x"),
+        ("STARLING_BINARY", "/bin/starling"),
+        ("STARLING_SERVICE_HOST", "10.0.0.1"),
+        ("STARLING_SERVICE_PORT", "7070"),
+        ("STARLING_SERVICE_PORT_HTTP", "7070"),
+        ("STARLING_PORT", "tcp://10.0.0.1:7070"),
+        ("STARLING_PORT_7070_TCP", "tcp://10.0.0.1:7070"),
+        ("STARLING_PORT_7070_TCP_ADDR", "10.0.0.1"),
+        ("STARLING_PEERS_PORT", "tcp://10.0.0.2:7071"),
+        ("STARLING_PEERS_PORT_7071_TCP_PROTO", "tcp"),
+    ];
     let loaded = load_all("", &variables, Overrides::default()).expect("valid");
-    let [warning] = loaded.warnings.as_slice() else { panic!("{:?}", loaded.warnings) };
-    assert!(warning.contains("STARLING_HTPP is not a setting"), "{warning}");
-    assert!(warning.contains("did you mean STARLING_HTTP?"), "{warning}");
+    assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
 }
 
 #[test]
@@ -349,7 +373,51 @@ fn a_secret_can_be_replaced_step_by_step() {
     assert_eq!(texts, [Some(new.as_bytes()), Some(old.as_bytes()), None]);
     let error = wrong(&format!("cluster.secret = ['{old}', 'horse']")).concat();
     assert!(error.contains("secret[1]") && !error.contains("horse"), "{error}");
-    assert_only_error("cluster.secret = ''", "cluster.secret", "16 bytes or more");
+    assert_eq!(secrets("cluster.secret = ''"), [None]);
+}
+
+#[test]
+fn a_variable_takes_a_list_of_secrets_but_not_without_quotes() {
+    let load = |text| load_all("", &[("STARLING_CLUSTER_SECRET", text)], Overrides::default());
+    let listed = load(r#"["", "a new secret, of 16"]"#).expect("valid").settings;
+    assert_eq!(listed.cluster_secrets[0], None);
+    assert!(listed.provable_secrets().eq([&b"a new secret, of 16"[..]]));
+    let error = load("[, a-horse-of-16-bytes]").expect_err("no quotes").to_string();
+    assert!(error.contains("each in quotes") && !error.contains("horse"), "{error}");
+}
+
+#[test]
+fn beyond_loopback_auth_has_no_default() {
+    assert!(settings("").check_own_auth().is_ok());
+    for open in ["http = '192.0.2.1:7070'", "peer = '192.0.2.1:7071'"] {
+        let error = settings(open).check_own_auth().expect_err(open).to_string();
+        let [safe, unsafe_] = ["--auth enforce", "`off`"].map(|way| error.find(way).expect(way));
+        assert!(safe < unsafe_, "{error}");
+        assert!(settings(&format!("{open}\nauth = 'off'")).check_own_auth().is_ok());
+    }
+}
+
+#[test]
+fn an_empty_node_that_enforces_tokens_needs_credentials_unless_it_is_alone() {
+    let check =
+        |toml: &str| settings(&format!("auth = 'enforce'\n{toml}")).check_first_credentials();
+    assert!(check("").is_ok());
+    assert!(check("join = ['a:1']\ncluster.secret = ['', 'a secret of its own']").is_ok());
+    for none in ["[]", "''", "['']", "'replace-me: 16 bytes or more'"] {
+        let error = check(&format!("join = ['a:1']\ncluster.secret = {none}")).expect_err(none);
+        assert!(error.to_string().contains("STARLING_CLUSTER_SECRET"), "{error}");
+    }
+}
+
+#[test]
+fn allowed_hosts_are_plain_names() {
+    let variables = [("STARLING_ALLOWED_HOSTS", "DB.example.com, starling.prod")];
+    let loaded = load_all("", &variables, Overrides::default()).expect("valid");
+    assert_eq!(loaded.settings.allowed_hosts, ["db.example.com", "starling.prod"]);
+    for name in ["db.example.com:7070", "db.example.com:80", "http://db", "*.example.com"] {
+        let error = wrong(&format!("allowed_hosts = ['{name}']")).concat();
+        assert!(error.contains("without a scheme, a port"), "{error}");
+    }
 }
 
 #[test]
@@ -362,11 +430,11 @@ fn the_placeholder_secret_is_reported() {
 }
 
 #[test]
-fn auth_is_off_unless_it_is_asked_for() {
-    assert_eq!(settings("").auth, AuthMode::Off);
-    assert_eq!(settings("auth = 'enforce'").auth, AuthMode::Enforce);
+fn auth_is_unset_unless_it_is_written_out() {
+    assert_eq!(settings("").auth, None);
+    assert_eq!(settings("auth = 'enforce'").auth, Some(AuthMode::Enforce));
     let loaded = load_all("", &[("STARLING_AUTH", "warn")], Overrides::default());
-    assert_eq!(loaded.expect("valid").settings.auth, AuthMode::Warn);
+    assert_eq!(loaded.expect("valid").settings.auth, Some(AuthMode::Warn));
     assert_only_error("auth = 'on'", "auth", "\"enforce\"");
 }
 

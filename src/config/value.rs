@@ -136,7 +136,7 @@ impl FromValue for Secret {
 pub(super) struct SecretOrNone(pub(super) Option<Secret>);
 
 impl FromValue for SecretOrNone {
-    const EXPECTED: &'static str = "must be a text of 16 bytes or more, or \"\" for none";
+    const EXPECTED: &'static str = "must be a text of 16 bytes or more, \"\" for none, or a list of such texts, each in quotes";
     const IS_SECRET: bool = true;
 
     fn from_value(value: &Value) -> Option<Self> {
@@ -144,6 +144,20 @@ impl FromValue for SecretOrNone {
             "" => Some(Self(None)),
             _ => Secret::from_value(value).map(Some).map(Self),
         }
+    }
+}
+
+/// A name in `allowed_hosts`.
+pub(super) struct HostName(pub(super) String);
+
+impl FromValue for HostName {
+    const EXPECTED: &'static str =
+        "must be a host name such as \"db.example.com\", without a scheme, a port or a *";
+
+    fn from_value(value: &Value) -> Option<Self> {
+        let name = value.as_text()?;
+        let origin = WebOrigin::new(&format!("http://{name}")).ok()?;
+        origin.host().eq_ignore_ascii_case(name).then(|| Self(origin.host().to_owned()))
     }
 }
 

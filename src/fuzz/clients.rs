@@ -17,7 +17,7 @@ use starling_http::error::Failure;
 use starling_http::framing::{Framing, RequestLine};
 use starling_http::parameters::{Kind, RawParameters};
 use starling_http::preconditions::{self, Tags};
-use starling_http::shedding::simple_kind;
+use starling_http::shedding::simple_request;
 use starling_http::target::{KeyForm, key_path};
 use starling_node::memory::Memory;
 use starling_types::{Level, WebOrigin};
@@ -108,7 +108,7 @@ fn read_head(bytes: &[u8]) -> ParsedShape {
     let mut room = [httparse::EMPTY_HEADER; 100];
     let mut request = httparse::Request::new(&mut room);
     let parsed = request.parse(bytes);
-    let is_simple = simple_kind(bytes).is_some();
+    let is_simple = simple_request(bytes).is_some();
     let Ok(Status::Complete(end)) = parsed else {
         assert!(!is_simple, "an invalid request was classified as simple");
         return Err(parsed.map_or_else(kind, |_| shape("cut off")));
@@ -147,7 +147,7 @@ fn check_ends(bytes: &[u8], end: usize, has_fragment: bool) {
 
 /// Checks that a response gets the same CORS headers whether or not its request was fully parsed.
 fn check_origin(bytes: &[u8], headers: &HeaderMap) {
-    let origins = Origins::new("a", WebOrigin::new("https://a.example"));
+    let origins = Origins::new(["a"], WebOrigin::new("https://a.example"));
     let mut answers = [HeaderMap::new(), HeaderMap::new()];
     origins.mark(headers, &mut answers[0]);
     origins.mark_unread(bytes, &mut answers[1]);

@@ -1,7 +1,7 @@
 //! A node's lifecycle.
 //!
 //! ```text
-//! open      check the data directory's owner, and determine this start's number
+//! open      check the data directory's owner and the settings for access, and determine this start's number
 //!   ▼
 //! claim     exit if another process runs on a copy of the directory
 //!   ▼
@@ -75,7 +75,7 @@ use crate::runtime::{Phase, Runtime};
 use crate::sites::Sharing;
 use crate::start_error::StartError;
 use crate::transfer::Transfer;
-use starling_config::Settings;
+use starling_config::{Settings, SettingsErrors};
 use starling_peer::Transport;
 use starling_protocol::cluster::formation::FormationError;
 use starling_protocol::cluster::renewal::NewCluster;
@@ -236,6 +236,7 @@ impl Node {
         let disk = Arc::new(Disk::new(&runtime, Arc::clone(&store)));
         let replica = Arc::new(Replica::open(&runtime, &layout, &disk).await?);
         let peers = Arc::new(Peers::new(&runtime, &layout, transport, store));
+        peers.follow_guard();
         let parts = CoreParts { runtime, layout, disk, replica, peers };
         let transfer = Arc::new(Transfer::load(&parts).await?);
         let links = Arc::new(Links::new(&parts, seams.sites));
@@ -290,6 +291,7 @@ impl Node {
     }
 
     async fn start_up(self: &Arc<Self>) -> Result<(), StartError> {
+        self.check_settings()?;
         self.greetings.claim_directory().await?;
         let is_new = self.runtime.opened.state.is_none();
         let state = match self.runtime.opened.state.clone() {
@@ -343,6 +345,18 @@ impl Node {
             Some(renewal) => self.first_state.wait_until_merged(renewal).await,
             None => Ok(()),
         }
+    }
+
+    /// Refuses a start that would open the node by accident, or in which no peer would serve it.
+    fn check_settings(&self) -> Result<(), SettingsErrors> {
+        let settings = &self.runtime.settings;
+        if let Some(state) = &self.runtime.opened.state {
+            return settings.check_as_member(state);
+        }
+        if settings.may_found() && !self.rebuilds {
+            settings.check_own_auth()?;
+        }
+        settings.check_first_credentials()
     }
 
     fn begin_serving(self: &Arc<Self>, is_new: bool) {
@@ -468,6 +482,7 @@ impl Node {
                 self.peers.refuse_revoked(&layout.state);
                 self.peers.starts.follow(&layout);
                 self.layout.set(layout);
+                self.peers.follow_guard();
                 Ok(true)
             }
             Err(error) => {

@@ -5,6 +5,7 @@ use std::fmt;
 use crate::disk::directory::DirectoryError;
 use crate::exact::ExactStoreError;
 use crate::transfer::roles::RolesError;
+use starling_config::SettingsErrors;
 use starling_peer::PeerAddress;
 use starling_protocol::cluster::formation::FormationError;
 use starling_protocol::cluster::renewal::RenewalError;
@@ -17,6 +18,9 @@ pub enum StartError {
     /// The data directory can't be used.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
+    /// The settings don't suit the cluster, or the lack of one.
+    #[error(transparent)]
+    Settings(#[from] SettingsErrors),
     /// A write to the data directory failed.
     #[error("the data directory can't be written: {0}")]
     Write(#[from] CommitError),

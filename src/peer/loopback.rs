@@ -17,6 +17,7 @@ mod tests;
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -67,13 +68,30 @@ impl LoopbackNetwork {
         handler: Arc<dyn Handler>,
     ) -> Arc<dyn Transport> {
         self.state.lock().attach(address.clone(), handler, versions);
-        Arc::new(LoopbackTransport { network: self.clone(), address, versions })
+        let requires_proof = AtomicBool::new(false);
+        Arc::new(LoopbackTransport { network: self.clone(), address, versions, requires_proof })
     }
 
     /// Removes a node as if it had crashed. Calls in flight to it break, and later calls are not sent. Its running
     /// handlers continue, but their responses are lost.
     pub fn detach(&self, address: &PeerAddress) {
         self.state.lock().detach(address);
+    }
+
+    /// Sets whether the node at an address has the cluster's secret. At first, none has.
+    pub fn set_secret(&self, address: &PeerAddress, has_secret: bool) {
+        let with_secret = &mut self.state.lock().with_secret;
+        if has_secret {
+            with_secret.insert(address.clone());
+        } else {
+            with_secret.remove(address);
+        }
+    }
+
+    fn caller_of(&self, Direction { from, to }: &Direction) -> Caller {
+        let with_secret = &self.state.lock().with_secret;
+        let is_proven = with_secret.contains(from) && with_secret.contains(to);
+        if is_proven { Caller::KnowsSecret } else { Caller::Unproven }
     }
 
     /// Drops all messages in one direction, those under way included: calls time out.
@@ -177,9 +195,10 @@ impl LoopbackNetwork {
             return self.break_one(&direction, &request, answered);
         }
         self.state.lock().saw(&direction, Happening::Arrived, &request);
+        let caller = self.caller_of(&direction);
         let answer = tokio::select! {
             biased;
-            answer = Arc::clone(&handler).call(Caller::Unproven, request) => answer,
+            answer = Arc::clone(&handler).call(caller, request) => answer,
             never = self.ping_while(&direction, &*handler, || !answered.is_closed()) => match never {},
         };
         if passage.breaks == Some(Breaks::After) {
@@ -253,7 +272,7 @@ impl LoopbackNetwork {
         let what = if handler.is_some() { Happening::Arrived } else { Happening::Swallowed };
         self.state.lock().saw(&direction, what, &message);
         if let Some(handler) = handler {
-            handler.receive(&Caller::Unproven, message);
+            handler.receive(&self.caller_of(&direction), message);
         }
     }
 }
@@ -263,6 +282,7 @@ struct LoopbackTransport {
     network: LoopbackNetwork,
     address: PeerAddress,
     versions: MessageVersions,
+    requires_proof: AtomicBool,
 }
 
 impl LoopbackTransport {
@@ -272,6 +292,9 @@ impl LoopbackTransport {
 
     /// The version that a connection to a peer would speak.
     fn chosen(&self, to: &PeerAddress) -> Result<u8, NotSentReason> {
+        if self.requires_proof.load(Ordering::Relaxed) && !self.is_proven(to) {
+            return Err(NotSentReason::Unproven);
+        }
         match self.network.state.lock().versions(to) {
             Some(theirs) => self.versions.common_with(theirs).ok_or(NotSentReason::NoCommonVersion),
             None => Ok(self.versions.newest()),
@@ -280,6 +303,14 @@ impl LoopbackTransport {
 }
 
 impl Transport for LoopbackTransport {
+    fn is_proven(&self, peer: &PeerAddress) -> bool {
+        self.network.caller_of(&self.direction(peer)) == Caller::KnowsSecret
+    }
+
+    fn require_proof(&self, is_required: bool) {
+        self.requires_proof.store(is_required, Ordering::Relaxed);
+    }
+
     fn version(&self, to: &PeerAddress) -> u8 {
         self.chosen(to).unwrap_or(self.versions.newest())
     }

@@ -98,6 +98,12 @@ pub trait Transport: Send + Sync + 'static {
     /// Replaces the set of revoked certificates. Also applies to open connections. Does nothing without TLS.
     fn refuse(&self, _revoked: BTreeSet<Serial>) {}
 
+    /// Whether the peer showed a certificate or proved the cluster's secret on its latest connection.
+    fn is_proven(&self, peer: &PeerAddress) -> bool;
+
+    /// Sets whether a new connection is used only if its peer is proven. At first it is used in any case.
+    fn require_proof(&self, is_required: bool);
+
     /// The earliest expiry of a certificate that this node needs, in seconds since 1970. `None` without certificates.
     fn certificates_end(&self) -> Option<i64> {
         None
@@ -110,9 +116,11 @@ pub trait Transport: Send + Sync + 'static {
 /// The sender of a message, as authenticated by its connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Caller {
-    /// The connection proves nothing: it has no TLS.
+    /// The connection proves nothing.
     #[default]
     Unproven,
+    /// Some node that has the cluster's secret.
+    KnowsSecret,
     /// The node that the certificate of the connection names.
     Proven(NodeId),
 }
@@ -187,6 +195,11 @@ pub enum NotSentReason {
          in between"
     )]
     NoCommonVersion,
+    /// The peer is reachable, but has not proved its credentials.
+    #[error(
+        "it has not proved this node's cluster.secret. All nodes need the same secret, and release 0.7.0 or later"
+    )]
+    Unproven,
     /// The request is larger than a frame may be. Retrying elsewhere won't help.
     #[error("the request exceeds the maximum frame size")]
     TooLarge,

@@ -26,8 +26,7 @@ pub(super) async fn check(
     let held = folder.clone();
     let settings = peers.settings;
     let id = settings.id.clone();
-    let may_form =
-        *start != Start::Rebuild && (settings.join.is_empty() || settings.expected_nodes.is_some());
+    let may_form = *start != Start::Rebuild && settings.may_found();
     let look_elsewhere = move || {
         if is_empty {
             refuse_unmounted(&held)?;

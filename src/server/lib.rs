@@ -50,7 +50,7 @@ use self::samples::{
     register_certificate_samples, register_memory_samples, register_repair_samples,
     register_samples, register_time_samples,
 };
-use self::security::{open_credentials, peer_options, warn_of_open_ports};
+use self::security::{log_auth, open_credentials, peer_options};
 use self::sites::HttpSites;
 use starling_config::{MemoryLimit, Settings};
 use starling_http::{HttpLimits, Observer, Opening, Origins, Port};
@@ -148,7 +148,10 @@ async fn run_in_folder(
     mut stop: BoxFuture<'static, ()>,
 ) -> anyhow::Result<()> {
     let settings = Arc::new(settings);
-    warn_of_open_ports(&settings);
+    if start.start == Start::Rebuild {
+        // The node checks this too, but only after its directory was emptied.
+        settings.check_first_credentials()?;
+    }
     let folder = hold(&settings).await?;
     let credentials = open_credentials(&settings).await?;
     let credentials = credentials.as_ref();
@@ -338,7 +341,7 @@ impl Listeners {
     fn open(settings: &Settings, credentials: Option<&Arc<Credentials>>) -> anyhow::Result<Self> {
         let clients = Self::for_clients(settings, credentials)?;
         let answers = answers_of(settings)?;
-        let peers = PeerPort::serve(Self::for_peers(settings, credentials)?, &answers);
+        let peers = PeerPort::serve(Self::for_peers(settings, credentials)?, &answers, settings);
         Ok(Self { clients, peers, answers })
     }
 
@@ -365,8 +368,9 @@ fn taken(what: &str, address: SocketAddr) -> String {
 }
 
 fn origins(settings: &Settings) -> Origins {
-    let (own_host, _) = settings.advertise_http.host_and_port();
-    Origins::new(own_host, settings.cors_origins.iter().cloned())
+    let own = [&settings.advertise_http, &settings.advertise_peer].map(|it| it.host_and_port().0);
+    let hosts = own.into_iter().chain(settings.allowed_hosts.iter().map(String::as_str));
+    Origins::new(hosts, settings.cors_origins.iter().cloned())
 }
 
 struct Running {
@@ -481,7 +485,12 @@ impl Running {
             wait(stopped),
         ));
         let living = async {
-            self.node.start().await?;
+            self.node.start().await.map_err(|error| match error {
+                // The exit code tells wrong settings by their type.
+                StartError::Settings(wrong) => anyhow::Error::from(wrong),
+                other => other.into(),
+            })?;
+            log_auth(&self.settings, self.node.auth());
             if let Err(error) = self.forget_losses().await {
                 tracing::error!(%error, "could not remove the note on damaged files; the next start will repeat the repair");
             }

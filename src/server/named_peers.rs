@@ -39,7 +39,9 @@ impl Drop for NamedPeers<'_> {
 
 impl<'a> NamedPeers<'a> {
     pub(super) fn new(settings: &'a Settings, credentials: Option<&Arc<Credentials>>) -> Self {
-        Self { settings, transport: HttpTransport::new(peer_options(settings, credentials), 0) }
+        let transport = HttpTransport::new(peer_options(settings, credentials), 0);
+        transport.require_proof(settings.requires_proof_at_first());
+        Self { settings, transport }
     }
 
     /// Whether any of them accepts connections.

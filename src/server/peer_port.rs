@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
+use starling_config::Settings;
 use starling_http::Opening;
 use starling_node::Node;
 use starling_peer::http::{PeerListener, PeerServer};
@@ -17,7 +18,7 @@ use starling_peer::messages::{
 };
 use starling_peer::{Caller, Handler};
 use starling_storage::BoxFuture;
-use starling_types::Release;
+use starling_types::{AuthMode, Release};
 
 pub(super) struct PeerPort {
     relay: Arc<Relay>,
@@ -28,11 +29,19 @@ pub(super) struct PeerPort {
 struct Relay {
     node: SetOnce<Arc<Node>>,
     opening: Arc<Opening>,
+    /// The cluster's rules are still in the store, so only the settings tell whether strangers get the status.
+    may_enforce: bool,
 }
 
 impl PeerPort {
-    pub(super) fn serve(listener: PeerListener, opening: &Arc<Opening>) -> Self {
-        let relay = Arc::new(Relay { node: SetOnce::new(), opening: Arc::clone(opening) });
+    pub(super) fn serve(
+        listener: PeerListener,
+        opening: &Arc<Opening>,
+        settings: &Settings,
+    ) -> Self {
+        let may_enforce = settings.auth == Some(AuthMode::Enforce) || settings.has_credentials();
+        let opening = Arc::clone(opening);
+        let relay = Arc::new(Relay { node: SetOnce::new(), opening, may_enforce });
         Self { server: listener.serve(Arc::clone(&relay) as _), relay }
     }
 
@@ -66,9 +75,10 @@ impl Handler for Relay {
 impl Relay {
     async fn call_while_opening(self: Arc<Self>, caller: Caller, request: Bytes) -> Bytes {
         let spoken = Release::claimed().messages;
+        let may_know = caller != Caller::Unproven || !self.may_enforce;
         let reply: Reply = match decode_request(&request, spoken) {
             Err(refusal) => Err(refusal),
-            Ok((Envelope { request: Request::Status, .. }, _)) => {
+            Ok((Envelope { request: Request::Status, .. }, _)) if may_know => {
                 let stage = self.opening.trouble().map_or(StartStage::Opening, StartStage::Stuck);
                 Ok(Answer::Status(Status::of_start(stage)))
             }

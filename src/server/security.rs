@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 
 use starling_config::Settings;
-use starling_peer::http::HttpOptions;
+use starling_peer::http::{HttpOptions, ProofKeys};
 use starling_protocol::cluster::sites::MOST_SITES;
 use starling_tls::Credentials;
 use starling_types::AuthMode;
@@ -29,13 +29,17 @@ pub(super) async fn open_credentials(
     Ok(Some(credentials))
 }
 
-/// The limits and the TLS settings of the peer port.
+/// The limits and the credentials of the peer port.
 pub(super) fn peer_options(
     settings: &Settings,
     credentials: Option<&Arc<Credentials>>,
 ) -> HttpOptions {
-    let (max_frame_bytes, tls) = (max_frame_bytes(settings), credentials.cloned());
-    HttpOptions { max_frame_bytes, tls, ..HttpOptions::default() }
+    HttpOptions {
+        max_frame_bytes: max_frame_bytes(settings),
+        tls: credentials.cloned(),
+        proof_keys: ProofKeys::of(settings.provable_secrets()),
+        ..HttpOptions::default()
+    }
 }
 
 /// The size limit of a peer frame. A frame holds one record, or a page of small ones. A record holds at most
@@ -45,15 +49,19 @@ pub(super) fn max_frame_bytes(settings: &Settings) -> usize {
     record.saturating_mul(MOST_SITES + 1).clamp(64 << 20, u32::MAX as usize)
 }
 
-/// Warns about ports that other machines can use without authentication.
-pub(super) fn warn_of_open_ports(settings: &Settings) {
-    let are_clients_known = settings.auth == AuthMode::Enforce;
-    let are_peers_known = settings.tls.certificate.is_some() && !settings.tls.plain;
-    for (name, address, is_guarded) in
-        [("http", settings.http, are_clients_known), ("peer", settings.peer, are_peers_known)]
-    {
-        if !address.ip().is_loopback() && !is_guarded {
-            tracing::warn!(%address, "{name} listens beyond this machine, and there is no authentication: whoever reaches it can read and write everything");
-        }
+/// Logs an `auth` that the settings don't show, and warns if other machines can use the node without a token.
+pub(super) fn log_auth(settings: &Settings, auth: AuthMode) {
+    if settings.auth.is_none() && auth != AuthMode::Off {
+        tracing::info!(
+            auth = auth.name(),
+            "this node has no setting auth, and follows its cluster"
+        );
+    }
+    if auth != AuthMode::Enforce && settings.listens_beyond_loopback() {
+        tracing::warn!(
+            auth = auth.name(),
+            "this node listens beyond this machine, and there is no authentication: whoever reaches it can read and \
+             write everything"
+        );
     }
 }

@@ -10,19 +10,24 @@ use serde::{Deserialize, Serialize};
 
 use super::names::{Bucket, NameError};
 
-/// Whether a node authenticates callers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Whether a node authenticates callers. A stricter mode is greater.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AuthMode {
-    /// Every request is served.
+    /// A request needs no token. If it has one, the token's rights apply.
     #[default]
     Off,
-    /// Every request is served, but unauthorized ones are counted and logged.
+    /// Requests without a token or without a right are served, but counted and logged.
     Warn,
     /// Only authorized requests are served.
     Enforce,
 }
 
 impl AuthMode {
+    /// The inverse of [`Self::name`].
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Off, Self::Warn, Self::Enforce].into_iter().find(|mode| mode.name() == name)
+    }
+
     /// The name in settings and in the API.
     pub const fn name(self) -> &'static str {
         match self {

@@ -165,10 +165,13 @@ pub const FIELD_CONDITIONS_SINCE: FeatureLevel = FeatureLevel(5);
 /// From this level on, the leader of an exact bucket counts the matches of a query without reading their values.
 pub const LEADER_COUNTS_SINCE: FeatureLevel = FeatureLevel(5);
 
+/// From this level on, the cluster state has the members' `auth`, and whether peers have to prove their credentials.
+pub const GUARD_SINCE: FeatureLevel = FeatureLevel(6);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
-    const RELEASES: [&'static str; 7] =
-        ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"];
+    const RELEASES: [&'static str; 8] =
+        ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"];
 
     pub const fn new(level: u8) -> Self {
         Self(level)
@@ -264,11 +267,11 @@ pub struct Release {
 
 impl Release {
     /// The release of this build.
-    pub const THIS: Self = Self::with_level(env!("CARGO_PKG_VERSION"), 5);
+    pub const THIS: Self = Self::with_level(env!("CARGO_PKG_VERSION"), 6);
 
     /// A mock next release without new features, for testing upgrades.
     #[cfg(feature = "sim")]
-    const NEXT: Self = Self::with_level("0.7.0", 6);
+    const NEXT: Self = Self::with_level("0.8.0", 7);
 
     /// Release 0.1.0, for simulated nodes.
     pub const FIRST: Self = Self::with_level("0.1.0", 0);
@@ -284,6 +287,9 @@ impl Release {
 
     /// Release 0.5.0, for simulated nodes.
     pub const FIFTH: Self = Self::with_level("0.5.0", 4);
+
+    /// Release 0.6.0, for simulated nodes.
+    pub const SIXTH: Self = Self::with_level("0.6.0", 5);
 
     /// The release that this process reports. A build with the simulator poses as the next release if `STARLING_CLAIMS`
     /// is `next`.

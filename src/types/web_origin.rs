@@ -1,7 +1,7 @@
 //! The origin of a web page.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::Ipv6Addr;
 use std::str::FromStr;
 
 /// Default ports, which browsers omit.
@@ -50,11 +50,6 @@ impl WebOrigin {
     /// The host name or IP address. An IPv6 address includes its brackets.
     pub fn host(&self) -> &str {
         &self.text[self.host_at..self.host_end]
-    }
-
-    /// Whether the host is an IP address.
-    pub fn is_of_address(&self) -> bool {
-        self.host().trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
     }
 
     /// Whether the header `Host: <host>` matches this origin, assuming the same scheme.
@@ -176,15 +171,14 @@ mod tests {
     }
 
     #[test]
-    fn hosts_and_addresses_are_told_apart() {
-        for (origin, host, is_of_address) in [
-            ("http://127.0.0.1:7070", "127.0.0.1", true),
-            ("https://[fe80::1]", "[fe80::1]", true),
-            ("http://127.0.0.1.example:7070", "127.0.0.1.example", false),
-            ("http://localhost", "localhost", false),
+    fn the_host_has_no_port() {
+        for (origin, host) in [
+            ("http://127.0.0.1:7070", "127.0.0.1"),
+            ("https://[fe80::1]", "[fe80::1]"),
+            ("http://localhost", "localhost"),
         ] {
             let origin = WebOrigin::new(origin).expect("valid");
-            assert_eq!((origin.host(), origin.is_of_address()), (host, is_of_address));
+            assert_eq!(origin.host(), host);
         }
     }
 }

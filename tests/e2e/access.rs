@@ -9,9 +9,12 @@ use crate::cluster::Cluster;
 use crate::http::{Answer, Client, Request};
 use crate::process::run;
 
+/// The settings of nodes that enforce tokens without TLS.
+pub const GUARDED: &str = "auth = \"enforce\"\ncluster.secret = \"the secret of a test\"\n";
+
 /// Starts three nodes that require authentication.
 async fn guarded() -> Cluster {
-    let mut cluster = Cluster::planned(3, "auth = \"enforce\"\n");
+    let mut cluster = Cluster::planned(3, GUARDED);
     (0..3).for_each(|i| cluster.launch(i));
     for i in 0..3 {
         cluster.wait_node_ready(i).await;

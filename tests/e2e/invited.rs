@@ -1,4 +1,4 @@
-//! Invitations: a new machine gets its certificate and joins by one command, once.
+//! Nodes that join with credentials. An invitation gives a new machine its certificate, once.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::access::GUARDED;
+use crate::cluster::Cluster;
 use crate::ports::Port;
 use crate::process::{Process, eventually, run};
 use crate::secured::Secured;
@@ -192,4 +194,56 @@ async fn the_dead_first_node_is_replaced_as_advised_without_a_restart_of_another
         output.status.success() && !String::from_utf8_lossy(&output.stderr).contains("warning")
     })
     .await;
+}
+
+/// The status and the text of the response to a GET without a token. `None` without a response.
+async fn get(client: &reqwest::Client, url: &str) -> Option<(u16, String)> {
+    let response = client.get(url).send().await.ok()?;
+    Some((response.status().as_u16(), response.text().await.ok()?))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_invited_node_enforces_tokens_like_its_cluster() {
+    let secured = Secured::start(1, "auth = \"enforce\"\n").await;
+    let invitation = invite(&secured, "node-2").await;
+    let place = Place::new(secured.cluster.folder(), "second");
+    let _process = place.start(&["--invitation", invitation.to_str().expect("UTF-8")]);
+    let url = |path| format!("https://{}{path}", place.http.address());
+    eventually("the invited node serves", Duration::from_secs(120), || async {
+        get(&secured.client, &url("/readyz")).await.is_some_and(|(status, _)| status == 200)
+    })
+    .await;
+    let (status, text) = get(&secured.client, &url("/v1/kv/users/ada")).await.expect("it serves");
+    assert_eq!(status, 401, "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_tls_only_a_node_with_the_secret_joins_where_tokens_are_enforced() {
+    let mut cluster = Cluster::planned(1, GUARDED);
+    cluster.launch(0);
+    cluster.wait_node_ready(0).await;
+    let peer = cluster.nodes[0].peer.address().to_string();
+    let client =
+        reqwest::Client::builder().tls_backend_preconfigured(starling_tls::trust::anybody());
+    let client = client.no_proxy().build().expect("a client");
+    for (name, secret, readiness) in [
+        ("none", "", "needs credentials"),
+        ("placeholder", "replace-me: 16 bytes or more", "needs credentials"),
+        ("wrong", "the secret of a stranger", "has not proved"),
+        ("right", "the secret of a test", "\"ready\""),
+    ] {
+        let place = Place::new(cluster.folder(), name);
+        let settings = place.folder.join("settings.toml");
+        fs::write(&settings, format!("cluster.secret = {secret:?}")).expect("written");
+        let settings = settings.to_str().expect("UTF-8");
+        let _process =
+            place.start(&["--config", settings, "--id", name, "--join", &peer, "--auto-join"]);
+        let url = |path| format!("http://{}{path}", place.http.address());
+        eventually(readiness, Duration::from_secs(120), || async {
+            get(&client, &url("/readyz")).await.is_some_and(|(_, text)| text.contains(readiness))
+        })
+        .await;
+        let (status, text) = get(&client, &url("/v1/kv/users/ada")).await.expect("it responds");
+        assert_eq!(status, if name == "right" { 401 } else { 503 }, "{name}: {text}");
+    }
 }

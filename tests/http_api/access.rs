@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use http::Method;
 use serde_json::json;
+use starling_http::Origins;
 use starling_http::router::ROUTES;
 use starling_node::operation::{Caller, CallerError, Grant, ListAnswer, Proof, TokenEntry};
 use starling_protocol::bearer::{BearerToken, SECRET_BYTES};
@@ -12,7 +13,7 @@ use starling_protocol::cluster::Holder;
 use starling_types::{AuthMode, CallerName, Right, Rights, TokenId};
 
 use crate::client::{Client, Reply, head};
-use crate::node::Server;
+use crate::node::{Server, limits};
 
 /// The test callers: description, token id, rights and bucket pattern.
 const CALLERS: [(&str, Option<u64>, &[Right], &str); 10] = [
@@ -87,7 +88,14 @@ fn needed(method: &Method, template: &str) -> &'static str {
 
 /// The expected error code, or `None` if the call is allowed.
 fn refusal(needed: &str, auth: AuthMode, caller: usize) -> Option<&'static str> {
-    let is_bound = needed == "admin always" || auth == AuthMode::Enforce;
+    let is_bound = match auth {
+        _ if needed == "admin always" => true,
+        AuthMode::Enforce => true,
+        // Only an invalid token is refused.
+        AuthMode::Warn => [1, 2].contains(&caller),
+        // A token that is sent counts.
+        AuthMode::Off => caller > 0,
+    };
     if !is_bound || needed == "nothing" {
         return None;
     }
@@ -109,7 +117,7 @@ async fn ask(client: &mut Client, method: &str, target: &str, id: Option<u64>) -
 }
 
 #[tokio::test]
-async fn every_route_asks_for_the_right_that_it_needs() {
+async fn every_route_asks_for_the_right_that_it_needs_and_forbids_caching() {
     let server = Server::start().await;
     let mut client = server.client().await;
     for auth in [AuthMode::Off, AuthMode::Warn, AuthMode::Enforce] {
@@ -127,11 +135,58 @@ async fn every_route_asks_for_the_right_that_it_needs() {
                         .header("starling-error")
                         .filter(|_| [401, 403].contains(&reply.status));
                     assert_eq!(refused, refusal(needed, auth, at), "{what}");
+                    let caching = if target.starts_with("/ui") { "no-" } else { "no-store" };
+                    assert!(
+                        reply.header("cache-control").is_some_and(|it| it.starts_with(caching)),
+                        "{what}"
+                    );
                     let challenge = reply.header("www-authenticate");
                     assert_eq!(challenge.is_some(), reply.status == 401, "{what}");
                 }
             }
         }
+    }
+}
+
+/// The status of a GET with this `Host`, and further header lines.
+async fn status_for(server: &Server, target: &str, host: &str, lines: &str) -> u16 {
+    let mut client = server.client().await;
+    client.send(format!("GET {target} HTTP/1.1\r\nHost: {host}\r\n{lines}\r\n")).await;
+    let reply = client.reply("GET").await;
+    assert!(reply.status != 403 || reply.problem() == "foreign-host", "{reply:?}");
+    reply.status
+}
+
+#[tokio::test]
+async fn without_a_token_only_hosts_that_no_stranger_controls_are_served() {
+    let server = Server::open_to(Origins::new(["DB.example.com"], []), limits()).await;
+    let own = "127.0.0.1:7070 10.0.0.1 [::1]:7070 [::1] [::ffff:10.0.0.1] localhost starling:7070 a.localhost \
+               db-1.internal starling.prod.svc.cluster.local. nas.home.arpa db.example.com:80 Db.Example.Com.";
+    let foreign = "another-site.example:7070 127.0.0.1.example.com localhost.example.com x.db.example.com \
+                   a.notlocal internal.example.com. 1.2.3.4.5";
+    let token = format!("Authorization: Bearer {}\r\n", token(2).reveal());
+    for auth in [AuthMode::Off, AuthMode::Warn] {
+        *server.script.auth.lock().expect("no panic") = auth;
+        for host in own.split_whitespace() {
+            assert_eq!(status_for(&server, "/v1/kv/b/k", host, "").await, 200, "{host}");
+        }
+        for host in foreign.split_whitespace() {
+            for target in ["/v1/kv/b/k", "/v1/keys/b", "/v1/buckets", "/v1/cluster", "/metrics"] {
+                for lines in ["", "Authorization: Bearer x\r\n"] {
+                    assert_eq!(status_for(&server, target, host, lines).await, 403, "{host}");
+                }
+            }
+            assert_eq!(status_for(&server, "/healthz", host, "").await, 200, "{host}");
+            assert_eq!(status_for(&server, "/v1/kv/b/k", host, &token).await, 200, "{host}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn credentials_for_a_proxy_are_ignored_unless_tokens_are_enforced() {
+    let server = Server::start().await;
+    for lines in ["Authorization: Basic YTpi\r\n", "Authorization: Bearer eyJ.e30.x\r\n"] {
+        assert_eq!(status_for(&server, "/v1/kv/b/k", "localhost", lines).await, 200);
     }
 }
 
@@ -159,8 +214,14 @@ async fn a_refusal_says_what_is_wrong() {
 
 #[tokio::test]
 async fn a_streamed_list_ends_when_its_token_is_revoked() {
+    for auth in [AuthMode::Off, AuthMode::Warn, AuthMode::Enforce] {
+        revoke_during_a_list(auth).await;
+    }
+}
+
+async fn revoke_during_a_list(auth: AuthMode) {
     let server = Server::start().await;
-    *server.script.auth.lock().expect("no panic") = AuthMode::Enforce;
+    *server.script.auth.lock().expect("no panic") = auth;
     let mut client = server.client().await;
     let authorization = format!("Bearer {}", token(2).reveal());
     let headers = [("Accept", "application/x-ndjson"), ("Authorization", &*authorization)];
@@ -198,9 +259,11 @@ async fn operations_of_a_batch_are_judged_one_by_one() {
     let body = json!({"operations": operations}).to_string();
     let authorization = format!("Bearer {}", token(2).reveal());
     let headers = [("Content-Type", "application/json"), ("Authorization", &authorization)];
-    for (auth, expected) in
-        [(AuthMode::Enforce, [200, 403, 403, 200]), (AuthMode::Warn, [200, 204, 200, 200])]
-    {
+    for (auth, expected) in [
+        (AuthMode::Enforce, [200, 403, 403, 200]),
+        (AuthMode::Off, [200, 403, 403, 200]),
+        (AuthMode::Warn, [200, 204, 200, 200]),
+    ] {
         *server.script.auth.lock().expect("no panic") = auth;
         let reply = server.client().await.ask_with(("POST", "/v1/batch"), &headers, &body).await;
         let results = reply.json()["results"].as_array().cloned().expect("results");

@@ -14,7 +14,7 @@ const OTHER: &str = "https://other.example";
 
 async fn server_with(limits: HttpLimits) -> Server {
     let shop = WebOrigin::new(SHOP).expect("valid");
-    Server::open_to(Origins::new("node-1.example", [shop]), limits).await
+    Server::open_to(Origins::new(["node-1.example"], [shop]), limits).await
 }
 
 /// Checks that a page from the origin [`SHOP`] can read a response, with all of its headers.

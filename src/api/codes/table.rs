@@ -20,7 +20,7 @@ const fn later(about: About, seconds: u16) -> About {
 }
 
 /// One entry for each code, in the order of [`Code`].
-pub static ABOUT: [About; 66] = [
+pub static ABOUT: [About; 67] = [
     about(
         Code::InvalidBucket,
         "invalid-bucket",
@@ -190,6 +190,17 @@ pub static ABOUT: [About; 66] = [
             "A browser sent this for a page that did not come from this node, and such pages may change something \
              only where cors.origins names their origin. Nothing was written.",
             "Add the page's origin, such as https://shop.example, to cors.origins in the settings of all nodes.",
+        ],
+    ),
+    about(
+        Code::ForeignHost,
+        "foreign-host",
+        StatusCode::FORBIDDEN,
+        "The node does not serve this name without a token",
+        [
+            "Any website could point a name of its own at this node, and then read it through a browser. So a node \
+             that needs no token checks the Host header. Nothing was written.",
+            "If the name is yours, add it to allowed_hosts (STARLING_ALLOWED_HOSTS) on all nodes, or send a token.",
         ],
     ),
     about(

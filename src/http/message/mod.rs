@@ -6,6 +6,7 @@ pub mod answer;
 pub mod digests;
 pub mod error;
 pub mod headers;
+pub(crate) mod hosts;
 pub mod late;
 pub mod limits;
 pub mod origin;

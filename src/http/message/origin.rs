@@ -16,6 +16,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 
 use super::answer::{self, Answer, Payload};
 use super::error::{Code, Failure};
+use super::hosts::Hosts;
 use super::unread;
 use starling_types::WebOrigin;
 
@@ -30,15 +31,18 @@ const PREFLIGHT_SECONDS: u16 = 7_200;
 /// The origins whose pages may use the API.
 #[derive(Clone, Debug, Default)]
 pub struct Origins {
-    /// The host by which clients reach this node.
-    own_host: String,
+    /// The hosts by which clients reach this node.
+    pub(crate) hosts: Hosts,
     /// The allowed origins, apart from the node's own.
     allowed: BTreeSet<WebOrigin>,
 }
 
 impl Origins {
-    pub fn new(own_host: &str, allowed: impl IntoIterator<Item = WebOrigin>) -> Self {
-        Self { own_host: own_host.to_ascii_lowercase(), allowed: allowed.into_iter().collect() }
+    pub fn new<'a>(
+        own_hosts: impl IntoIterator<Item = &'a str>,
+        allowed: impl IntoIterator<Item = WebOrigin>,
+    ) -> Self {
+        Self { hosts: Hosts::new(own_hosts), allowed: allowed.into_iter().collect() }
     }
 
     /// Rejects a mutating request from a foreign origin.
@@ -63,12 +67,8 @@ impl Origins {
     /// and then point that domain at this node (DNS rebinding).
     fn is_own(&self, headers: &HeaderMap) -> bool {
         let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-        origin_of(headers).zip(host).is_some_and(|(origin, host)| {
-            let is_known = origin.is_of_address()
-                || origin.host() == "localhost"
-                || origin.host() == self.own_host;
-            is_known && origin.is_at(host)
-        })
+        let both = origin_of(headers).zip(host);
+        both.is_some_and(|(origin, host)| self.hosts.trusts(origin.host()) && origin.is_at(host))
     }
 
     /// The request's `Origin`, if it is in `allowed`.
@@ -171,7 +171,7 @@ mod tests {
     const SHOP: &str = "https://shop.example";
 
     fn origins() -> Origins {
-        Origins::new("Node-1.example", [WebOrigin::new(SHOP).expect("valid")])
+        Origins::new(["Node-1.example"], [WebOrigin::new(SHOP).expect("valid")])
     }
 
     /// The head of a request with these headers.

@@ -9,7 +9,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::response::Response;
 use futures_util::FutureExt;
-use http::header::{CONNECTION, DATE, HOST};
+use http::header::{CACHE_CONTROL, CONNECTION, DATE, HOST};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Version};
 use tokio::time::Instant;
@@ -210,6 +210,8 @@ impl App {
             headers
                 .entry(&headers::EPOCH)
                 .or_insert_with(|| HeaderValue::from(self.service.epoch().get()));
+        } else {
+            headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
         }
         if call.head.headers.contains_key(&IDEMPOTENCY_KEY) {
             headers.entry(&headers::REPLAYED).or_insert(HeaderValue::from_static("false"));

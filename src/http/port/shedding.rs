@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::connection::encode;
 use super::pipeline::is_host;
-use crate::message::headers::IDEMPOTENCY_KEY;
+use crate::message::headers::{IDEMPOTENCY_KEY, REQUEST_ID};
 use crate::request::app::{App, Call};
 use crate::request::refusals::{CannedAnswer, METHODS, SOME_ID};
 use crate::routes::router;
@@ -42,8 +42,9 @@ impl App {
         let Some(limit) = self.admission.exceeded(self.service.memory().into()) else {
             return Ok(false);
         };
-        let Some(kind) = simple_kind(came) else { return Ok(false) };
-        let text = self.refusal(kind, limit).with_id(&self.service.new_request_id());
+        let Some(Simple { kind, request_id }) = simple_request(came) else { return Ok(false) };
+        let request_id = request_id.unwrap_or_else(|| self.service.new_request_id());
+        let text = self.refusal(kind, limit).with_id(&request_id);
         // If nothing can be written now, the client is not reading or is gone. Leave the request to hyper, which
         // handles both cases.
         let Poll::Ready(Ok(sent)) = stream.as_mut().poll_write(cx, &text) else { return Ok(false) };
@@ -83,15 +84,25 @@ impl App {
     }
 }
 
-/// Picks the cached rejection for the raw bytes in `came`, as an index into `Refusals`. `None` unless the bytes are
-/// exactly one key request, with no header that would change the response.
-pub fn simple_kind(came: &[u8]) -> Option<usize> {
+/// A request for which a cached rejection is right.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Simple {
+    /// The index into `Refusals`.
+    kind: usize,
+    /// The client's id, which fits into the place of a node's.
+    request_id: Option<RequestId>,
+}
+
+/// Picks the cached rejection for the raw bytes in `came`. `None` unless the bytes are exactly one key request, with no
+/// header that would change the response.
+pub fn simple_request(came: &[u8]) -> Option<Simple> {
     let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let mut request = httparse::Request::new(&mut headers);
     let Ok(Status::Complete(head_bytes)) = request.parse(came) else { return None };
     let path = request.path.filter(|_| request.version == Some(1))?;
     router::find_key(path)?;
     let mut body_bytes = None;
+    let mut request_id = None;
     let (mut has_host, mut has_key) = (false, false);
     for header in request.headers.iter() {
         let is = |name: &str| header.name.eq_ignore_ascii_case(name);
@@ -113,8 +124,15 @@ pub fn simple_kind(came: &[u8]) -> Option<usize> {
             }
         } else if is(IDEMPOTENCY_KEY.as_str()) {
             has_key = true;
-        } else if ["expect", "transfer-encoding", "upgrade", "origin"].into_iter().any(is)
-            || ["starling-request-id", "x-request-id"].into_iter().any(is)
+        } else if is(REQUEST_ID.as_str()) {
+            let text = std::str::from_utf8(header.value).ok()?;
+            let id = RequestId::parse(text).ok().filter(|_| text.len() == SOME_ID.len())?;
+            if request_id.replace(id).is_some() {
+                return None;
+            }
+        } else if ["expect", "transfer-encoding", "upgrade", "origin", "x-request-id"]
+            .into_iter()
+            .any(is)
         {
             return None;
         }
@@ -124,12 +142,13 @@ pub fn simple_kind(came: &[u8]) -> Option<usize> {
     let method = METHODS.iter().position(|known| known.as_str() == method)?;
     let is_write = !METHODS[method].is_safe();
     let is_whole = head_bytes + body_bytes.unwrap_or_default() == came.len();
-    match has_key {
+    let kind = match has_key {
         // A read with an `Idempotency-Key` gets a different error.
-        true if !is_write => None,
-        true => is_whole.then_some(method + METHODS.len()),
-        false => is_whole.then_some(method),
-    }
+        true if !is_write => return None,
+        true => method + METHODS.len(),
+        false => method,
+    };
+    is_whole.then_some(Simple { kind, request_id })
 }
 
 #[cfg(test)]
@@ -139,7 +158,7 @@ mod tests {
     /// Adds a `Host` header to the raw request, and returns its method if the request can be shed.
     fn method(came: &str) -> Option<&'static str> {
         let came = came.replace("HTTP/1.1\r\n", "HTTP/1.1\r\nHost: h\r\n");
-        simple_kind(came.as_bytes()).map(|kind| METHODS[kind % METHODS.len()].as_str())
+        simple_request(came.as_bytes()).map(|it| METHODS[it.kind % METHODS.len()].as_str())
     }
 
     #[test]
@@ -155,6 +174,14 @@ mod tests {
     }
 
     #[test]
+    fn a_request_keeps_an_id_of_the_usual_length() {
+        let id = RequestId::from_random(7);
+        let came =
+            format!("GET /v1/kv/b/k HTTP/1.1\r\nHost: h\r\nStarling-Request-Id: {id}\r\n\r\n");
+        assert_eq!(simple_request(came.as_bytes()), Some(Simple { kind: 0, request_id: Some(id) }));
+    }
+
+    #[test]
     fn anything_but_exactly_one_request_is_not_simple() {
         for came in [
             "",
@@ -167,6 +194,7 @@ mod tests {
             "PUT /v1/kv/b/k HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
             "PUT /v1/kv/b/k HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 0\r\n\r\n",
             "GET /v1/kv/b/k HTTP/1.1\r\nConnection: close\r\n\r\n",
+            "GET /v1/kv/b/k HTTP/1.1\r\nStarling-Request-Id: short\r\n\r\n",
             "GET /v1/kv/b/k HTTP/1.1\r\nX-Request-Id: mine\r\n\r\n",
             "GET /v1/kv/b/k HTTP/1.1\r\nIdempotency-Key: a\r\n\r\n",
             "GET /v1/kv/b/k HTTP/1.1\r\nOrigin: https://shop.example\r\n\r\n",
@@ -178,7 +206,7 @@ mod tests {
         }
         for hosts in ["", "Host: a\r\nHost: a\r\n", "Host: a b\r\n"] {
             let came = format!("GET /v1/kv/b/k HTTP/1.1\r\n{hosts}\r\n");
-            assert_eq!(simple_kind(came.as_bytes()), None, "{came:?}");
+            assert_eq!(simple_request(came.as_bytes()), None, "{came:?}");
         }
     }
 }

@@ -44,35 +44,48 @@ impl Need {
 }
 
 impl App {
-    /// Rejects an unauthorized request. With `auth = "warn"`, it only logs the request.
+    /// Rejects an unauthorized request. With `auth = "warn"`, it only logs one without a token or without a right.
     #[doc(hidden)]
     pub fn authorize(&self, call: &mut Call<'_>, shown: &Shown, need: Need) -> Result<(), Failure> {
-        let auth = self.service.auth();
-        // Even if no token is required, logs name the token that was sent.
-        let is_logged = || {
-            let has_proof =
-                || call.head.headers.contains_key(AUTHORIZATION) || shown.certificate().is_some();
-            need.is_noted() || (self.observer.audit_log().is_some() && has_proof())
-        };
-        if need == Need::Nothing || (auth == AuthMode::Off && !is_logged()) {
+        if need == Need::Nothing {
             return Ok(());
         }
-        let is_bound = auth == AuthMode::Enforce || need == Need::AdminAlways;
-        let authorization = call.head.headers.get(AUTHORIZATION);
-        let judged = identify(&*self.service, authorization, shown).and_then(|caller| {
-            let judged = match need {
-                Need::Right(right) => allow(&caller, right, || bucket_of(call))
-                    .and_then(|()| allow_path(&caller, call)),
-                Need::Known => allow_status(&caller, call),
-                Need::AdminAlways => allow(&caller, Right::Admin, || None),
-                Need::Nothing | Need::OfOperations => Ok(()),
-            };
-            call.caller = Some(caller);
-            judged
-        });
-        self.enforce(judged, if is_bound { AuthMode::Enforce } else { auth }, || {
-            RefusedCall::of(call)
-        })
+        let headers = &call.head.headers;
+        let authorization = headers.get(AUTHORIZATION);
+        let auth = if need == Need::AdminAlways { AuthMode::Enforce } else { self.service.auth() };
+        // Other credentials in that header are meant for a proxy.
+        let needs_caller = auth == AuthMode::Enforce
+            || authorization.is_some_and(|header| shown.token(header).is_some());
+        call.auth = if needs_caller && auth == AuthMode::Off { AuthMode::Enforce } else { auth };
+        // With TLS, the browser itself rejects a name that the certificate lacks.
+        if !needs_caller && self.credentials.as_ref().is_none_or(|tls| tls.takes_plain()) {
+            self.origins.hosts.check(headers)?;
+        }
+        // Even if no token is required, logs name the certificate that was shown.
+        let is_logged = || {
+            need.is_noted()
+                || (self.observer.audit_log().is_some() && shown.certificate().is_some())
+        };
+        if call.auth == AuthMode::Off && !is_logged() {
+            return Ok(());
+        }
+        let caller = match identify(&*self.service, authorization, shown) {
+            Ok(caller) => caller,
+            Err(failure) => {
+                let auth = if needs_caller { AuthMode::Enforce } else { auth };
+                return self.enforce(Err(failure), auth, || RefusedCall::of(call));
+            }
+        };
+        let judged = match need {
+            Need::Right(right) => {
+                allow(&caller, right, || bucket_of(call)).and_then(|()| allow_path(&caller, call))
+            }
+            Need::Known => allow_status(&caller, call),
+            Need::AdminAlways => allow(&caller, Right::Admin, || None),
+            Need::Nothing | Need::OfOperations => Ok(()),
+        };
+        call.caller = Some(caller);
+        self.enforce(judged, call.auth, || RefusedCall::of(call))
     }
 
     /// Logs and counts a denial, and returns it only if access control is enforced.
@@ -128,6 +141,8 @@ pub struct Reader {
     /// The token's key prefix at the start of the request. It is checked again, because a client certificate may be
     /// reassigned to a token with a different prefix.
     prefix: String,
+    /// False with `auth = "warn"`, where a token only has to stay valid.
+    needs_rights: bool,
 }
 
 impl Reader {
@@ -141,8 +156,10 @@ impl Reader {
             shown: extensions.get::<Arc<Shown>>().cloned().unwrap_or_default(),
             bucket: bucket.clone(),
             prefix: prefix_of(call).unwrap_or_default().to_owned(),
+            needs_rights: call.auth == AuthMode::Enforce,
         };
-        (app.service.auth() == AuthMode::Enforce).then(reader)
+        let has_token = call.caller.as_ref().is_some_and(|caller| !caller.by_certificate);
+        (call.auth == AuthMode::Enforce || has_token).then(reader)
     }
 
     /// Refuses a reader that may no longer read.
@@ -153,8 +170,11 @@ impl Reader {
 
     pub(crate) fn caller(&self) -> Result<Caller, Failure> {
         let caller = identify(&*self.service, self.authorization.as_ref(), &self.shown)?;
-        allow(&caller, Right::Read, || Some(self.bucket.clone()))?;
-        allow_keys(&caller, self.prefix.as_bytes()).map(|()| caller)
+        if self.needs_rights {
+            allow(&caller, Right::Read, || Some(self.bucket.clone()))?;
+            allow_keys(&caller, self.prefix.as_bytes())?;
+        }
+        Ok(caller)
     }
 }
 
@@ -178,7 +198,7 @@ impl App {
         bucket: &Bucket,
         part: &str,
     ) -> Result<(), Failure> {
-        let auth = self.service.auth();
+        let auth = call.auth;
         // An unidentified caller has no rights to check for each part. `authorize` has already decided to let the request
         // through.
         let Some(caller) = call.caller.as_ref().filter(|_| auth != AuthMode::Off) else {
@@ -192,7 +212,7 @@ impl App {
     /// changes request.
     pub(crate) fn authorize_keys(&self, call: &Call<'_>, begin: &[u8]) -> Result<(), Failure> {
         let Some(caller) = &call.caller else { return Ok(()) };
-        self.enforce(allow_keys(caller, begin), self.service.auth(), || RefusedCall::of(call))
+        self.enforce(allow_keys(caller, begin), call.auth, || RefusedCall::of(call))
     }
 
     /// Rejects a token that is restricted to a key prefix.
@@ -203,7 +223,7 @@ impl App {
         let detail = format!(
             "token {caller} has a prefix, but a site reads whole buckets; use another token"
         );
-        self.enforce(Err(Failure::new(Code::Forbidden, detail)), self.service.auth(), || {
+        self.enforce(Err(Failure::new(Code::Forbidden, detail)), call.auth, || {
             RefusedCall::of(call)
         })
     }
@@ -212,7 +232,7 @@ impl App {
     /// except its own.
     pub(crate) fn isolated<'c>(&self, call: &'c Call<'_>) -> Option<&'c Grant> {
         let grant = &call.caller.as_ref()?.entry.grant;
-        (grant.tenancy().is_isolated && self.service.auth() == AuthMode::Enforce).then_some(grant)
+        (grant.tenancy().is_isolated && call.auth == AuthMode::Enforce).then_some(grant)
     }
 }
 

@@ -32,7 +32,7 @@ use starling_node::memory::{PATIENCE, Share};
 use starling_node::operation::{AuditLog, Caller, KeyUse, OperationError, Service};
 use starling_node::view::NodeRole;
 use starling_tls::Credentials;
-use starling_types::{Bucket, KeyPath, Limit, ReplicationFactor, RequestId};
+use starling_types::{AuthMode, Bucket, KeyPath, Limit, ReplicationFactor, RequestId};
 
 /// The API's access to the hosting process: its metrics, its logs, and whether it is about to stop.
 pub trait Observer: Send + Sync + 'static {
@@ -157,6 +157,8 @@ pub struct Call<'a> {
     pub client: Option<SocketAddr>,
     /// The caller, if authentication ran and succeeded.
     pub caller: Option<Caller>,
+    /// The mode that applies to this request.
+    pub(crate) auth: AuthMode,
     /// A description of the requested update, for the audit log.
     pub subject: Option<String>,
     /// Set for a batch, once its body is read.
@@ -194,6 +196,7 @@ impl<'a> Call<'a> {
             has_waited: false,
             client: None,
             caller: None,
+            auth: AuthMode::Enforce,
             subject: None,
             batch: None,
             may_be_limited: false,

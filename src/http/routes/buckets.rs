@@ -36,13 +36,13 @@ pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     let named = if is_long { aside(move || service.buckets()).await } else { service.buckets() }?;
     for (bucket, mut properties) in named.into_iter().filter(|(it, _)| is_shown(it)) {
         consume_budget().await;
-        properties.used_bytes.take_if(|_| !may_count(app, call, &bucket));
-        let contents = (wants_all && may_count(app, call, &bucket)).then(BucketContents::default);
+        properties.used_bytes.take_if(|_| !may_count(call, &bucket));
+        let contents = (wants_all && may_count(call, &bucket)).then(BucketContents::default);
         buckets.insert(bucket, ListedBucket { properties, contents });
     }
     if wants_all {
         let counted = app.service.census().await?.into_iter();
-        for (bucket, contents) in counted.filter(|(bucket, _)| may_count(app, call, bucket)) {
+        for (bucket, contents) in counted.filter(|(bucket, _)| may_count(call, bucket)) {
             consume_budget().await;
             let properties = app.service.bucket(&bucket)?;
             buckets.insert(bucket, ListedBucket { properties, contents: Some(contents) });
@@ -51,7 +51,7 @@ pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     app.service
         .add_index_states(buckets.iter_mut().map(|(name, it)| (name, &mut it.properties)).collect())
         .await;
-    let view = BucketsView { buckets, grant: enforced_grant(app, call) };
+    let view = BucketsView { buckets, grant: enforced_grant(call) };
     if turn.is_none() {
         return Ok(answer::json(&view));
     }
@@ -62,9 +62,9 @@ pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     Ok(answer)
 }
 
-fn enforced_grant(app: &App, call: &Call<'_>) -> Option<GrantView> {
+fn enforced_grant(call: &Call<'_>) -> Option<GrantView> {
     let grant = &call.caller.as_ref()?.entry.grant;
-    (app.service.auth() == AuthMode::Enforce).then(|| GrantView {
+    (call.auth == AuthMode::Enforce).then(|| GrantView {
         rights: grant.rights().iter().map(|right| right.to_string()).collect(),
         buckets: grant.buckets().iter().map(ToString::to_string).collect(),
         prefix: grant.tenancy().prefix.clone(),
@@ -72,9 +72,9 @@ fn enforced_grant(app: &App, call: &Call<'_>) -> Option<GrantView> {
 }
 
 /// Whether the caller may see a bucket's size. A token must learn nothing about data outside its buckets or its prefix.
-fn may_count(app: &App, call: &Call<'_>, bucket: &Bucket) -> bool {
+fn may_count(call: &Call<'_>, bucket: &Bucket) -> bool {
     let grant = call.caller.as_ref().map(|caller| &caller.entry.grant);
-    app.service.auth() != AuthMode::Enforce
+    call.auth != AuthMode::Enforce
         || grant.is_some_and(|it| it.is_for(bucket) && it.tenancy().prefix.is_none())
 }
 
@@ -87,7 +87,7 @@ pub async fn show(app: &App, call: &Call<'_>, name: &str) -> Result<Answer, Fail
     query::none(call.head.uri.query())?;
     let mut view = app.service.bucket(&bucket)?;
     app.service.add_index_states(vec![(&bucket, &mut view)]).await;
-    match may_count(app, call, &bucket) {
+    match may_count(call, &bucket) {
         true => view.group = app.service.exact_group(&bucket).await,
         false => view.used_bytes = None,
     }

@@ -4,16 +4,19 @@
 
 mod callers;
 mod certificates;
+mod guard;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
+use self::guard::GuardRounds;
 use crate::cluster::{ProposeError, Register, Unconfirmed};
 use crate::layout::CurrentLayout;
 use crate::operation::{LimitsPatch, MadeToken, NewToken, TopologyError};
 use crate::parts::CoreParts;
+use crate::peers::Peers;
 use crate::runtime::Runtime;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_protocol::bearer::{AdminToken, BearerToken};
@@ -28,13 +31,14 @@ const ADD_AGAIN: Duration = Duration::from_secs(2);
 pub struct Access {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
+    peers: Arc<Peers>,
     register: Arc<Register>,
 }
 
 impl Access {
     pub fn new(parts: &CoreParts, register: &Arc<Register>) -> Self {
-        let CoreParts { runtime, layout, .. } = parts.clone();
-        Self { runtime, layout, register: Arc::clone(register) }
+        let CoreParts { runtime, layout, peers, .. } = parts.clone();
+        Self { runtime, layout, peers, register: Arc::clone(register) }
     }
 
     /// Applies `edit` to the cluster state's `Features` by consensus, and waits for every live node to adopt the
@@ -146,16 +150,17 @@ impl Access {
 
     /// The cluster's tokens. `None` until there is a cluster state that supports tokens.
     pub fn tokens(&self) -> Option<Arc<Tokens>> {
-        let layout = self.layout.get();
-        let present = layout.as_ref().map(|layout| &*layout.state);
-        // Until it serves, a node uses the state that it had stored when it stopped.
-        let state = present.or(self.runtime.opened.state.as_ref())?;
-        let features = &state.features;
-        (features.level() >= ACCESS_SINCE).then(|| Arc::clone(features.tokens()))
+        self.layout.of_state(|state| {
+            let features = &state.features;
+            (features.level() >= ACCESS_SINCE).then(|| Arc::clone(features.tokens()))
+        })?
     }
 
-    /// Keeps this node's own token registered until the node stops.
+    /// Keeps this node's own token and its `auth` in the cluster state until the node stops.
     pub fn start(self: &Arc<Self>) {
+        if let Some(own) = self.runtime.settings.auth {
+            self.runtime.run(GuardRounds::new(self, own));
+        }
         if self.runtime.admin.is_some() {
             let access = Arc::clone(self);
             self.runtime.run(OwnToken { access, looked_at: None, known: None });

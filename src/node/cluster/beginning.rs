@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::transitions::ASK_TIMEOUT;
 use super::{ProposeError, Transitions};
-use crate::layout::{Layout, Peer};
+use crate::layout::{Layout, Peer, Unproven};
 use crate::peers::calls::Outgoing;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::PeerAddress;
@@ -45,6 +45,11 @@ pub enum Unfit {
         .level.release_needed().unwrap_or("of this node")
     )]
     OldRelease { node: NodeId, runs: String, level: FeatureLevel },
+    #[error(
+        "{0} has proved no credentials, and this cluster enforces tokens. Give it and all members the same \
+         cluster.secret, or certificates"
+    )]
+    Unproven(NodeId),
     #[error("{0} answers: it is not dead. Stop its process for good first")]
     Alive(NodeId),
     #[error(
@@ -123,6 +128,11 @@ impl Transitions {
         let candidate = candidate.ok_or_else(|| Unfit::NotReached(joiner.id.clone()))?;
         if candidate.joiner.id != joiner.id || candidate.joiner.incarnation != joiner.incarnation {
             return Err(Unfit::SomebodyElse(joiner.id.clone()));
+        }
+        let is_proven =
+            PeerAddress::new(&joiner.peer).is_ok_and(|at| self.peers.transport.is_proven(&at));
+        if !is_proven && self.layout.serves_unproven() != Unproven::All {
+            return Err(Unfit::Unproven(joiner.id.clone()));
         }
         if !candidate.is_empty {
             return Err(Unfit::NotEmpty(joiner.id.clone()));

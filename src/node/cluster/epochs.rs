@@ -234,6 +234,7 @@ impl Epochs {
         replica.past_roots.keep(&layout, is_new_ring, &replica.vnodes, &replica.trees);
         self.peers.starts.follow(&layout);
         self.layout.set(Arc::clone(&layout));
+        self.peers.follow_guard();
         if !layout.state.features.has_revoked_like(&present.state.features) {
             self.peers.refuse_revoked(&layout.state);
         }

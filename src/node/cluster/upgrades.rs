@@ -1,7 +1,8 @@
 //! Raises the cluster's feature level once no node needs to be able to downgrade.
 //!
 //! ```text
-//! every node supports the level ─▶ the hold is over, or an operator ends it
+//! every node supports the level, and has proved its credentials if tokens are enforced
+//!   ─▶ the hold is over, or an operator ends it
 //!   ─▶ every node promises it: its directory is closed to older releases (`disk/releases.rs`)
 //!   ─▶ the voters decide a state with that level
 //! ```
@@ -9,7 +10,7 @@
 //! A cluster that never ran an older release needs no downgrade path. It raises its level as soon as it has formed,
 //! before it reports ready.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -24,6 +25,7 @@ use crate::disk::Disk;
 use crate::layout::{CurrentLayout, Layout, Peer};
 use crate::parts::CoreParts;
 use crate::peers::Peers;
+use crate::peers::calls::PeerFailure;
 use crate::runtime::Runtime;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
@@ -31,7 +33,7 @@ use crate::view::UpgradeView;
 use starling_peer::messages::{Abilities, Answer, Refusal, Reply, Request, UpgradeAsk};
 use starling_protocol::bearer::AdminToken;
 use starling_protocol::cluster::{ChangeError, raised, with_admins};
-use starling_types::{FeatureLevel, NodeId};
+use starling_types::{AuthMode, FeatureLevel, GUARD_SINCE, NodeId};
 
 /// How often the first voters ask all nodes what they support, while the level could be higher.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -55,6 +57,8 @@ enum ReportedSupport {
     Supports(Abilities),
     /// The node's release does not know the request.
     Old,
+    /// The node enforces tokens, and has exchanged no proofs with these members.
+    Unproven(Vec<NodeId>),
     /// The node did not respond.
     Nothing,
 }
@@ -71,6 +75,12 @@ pub enum Obstacle {
     /// These nodes run a release that does not support the level.
     #[error("release {} or later on {}", .1.release_needed().unwrap_or("of this node"), names(.0))]
     Old(Vec<NodeId>, FeatureLevel),
+    /// These nodes have not proved their credentials to a node that enforces tokens.
+    #[error(
+        "the credentials of {}: give all nodes the same secret, as cluster.secret = [\"\", \"SECRET\"], and restart \
+         one after the other", names(.0)
+    )]
+    Unproven(Vec<NodeId>),
     /// The remaining time in which nodes can downgrade to the previous release.
     #[error(
         "the time in which nodes can go back to the release before: {} min are left; end it with \
@@ -140,6 +150,9 @@ impl Upgrades {
     /// Reports the feature level that this node supports. For `Promise`, first closes the data directory to releases
     /// below the requested level.
     pub async fn answer(&self, ask: UpgradeAsk) -> Reply {
+        if ask == UpgradeAsk::Tell {
+            self.refuse_unproven()?;
+        }
         let directory = self.disk.directory();
         if let UpgradeAsk::Promise(level) = ask {
             if level > self.runtime.release.level {
@@ -169,6 +182,16 @@ impl Upgrades {
         })))
     }
 
+    /// Holds back feature level 6 while this node enforces tokens, and a member has not proved its credentials.
+    fn refuse_unproven(&self) -> Result<(), Refusal> {
+        let Some(layout) = self.layout.get() else { return Ok(()) };
+        if layout.state.features.level() >= GUARD_SINCE || self.layout.auth() != AuthMode::Enforce {
+            return Ok(());
+        }
+        let unproven = self.peers.unproven(&layout);
+        if unproven.is_empty() { Ok(()) } else { Err(Refusal::MembersUnproven(unproven)) }
+    }
+
     /// Whether this cluster has just formed, and has not raised its feature level yet.
     pub fn is_setting_up(&self) -> bool {
         self.is_setting_up.load(Ordering::Acquire)
@@ -187,7 +210,7 @@ impl Upgrades {
         let is_new = |reported: &ReportedSupport| match reported {
             ReportedSupport::Supports(abilities) => abilities.is_first,
             ReportedSupport::Old => false,
-            ReportedSupport::Nothing => true,
+            ReportedSupport::Unproven(_) | ReportedSupport::Nothing => true,
         };
         layout.state.features.level() == FeatureLevel::default()
             && layout.state.layout_version.get() == 1
@@ -310,6 +333,7 @@ impl Upgrades {
     fn next_level(&self, reported: &BTreeMap<NodeId, ReportedSupport>) -> FeatureLevel {
         let supported = reported.values().map(|reported| match reported {
             ReportedSupport::Supports(abilities) => abilities.level,
+            ReportedSupport::Unproven(_) => GUARD_SINCE,
             ReportedSupport::Old | ReportedSupport::Nothing => FeatureLevel::default(),
         });
         let all = supported.min().unwrap_or_default();
@@ -339,7 +363,7 @@ impl Upgrades {
         let old = those(&|reported| match reported {
             ReportedSupport::Supports(abilities) => abilities.level < level,
             ReportedSupport::Old => true,
-            ReportedSupport::Nothing => false,
+            ReportedSupport::Unproven(_) | ReportedSupport::Nothing => false,
         });
         if !old.is_empty() {
             return Some(Obstacle::Old(old, level));
@@ -347,6 +371,14 @@ impl Upgrades {
         let silent = those(&|reported| *reported == ReportedSupport::Nothing);
         if !silent.is_empty() {
             return Some(Obstacle::Silent(silent));
+        }
+        let unproven = reported.values().flat_map(|reported| match reported {
+            ReportedSupport::Unproven(members) => &members[..],
+            _ => &[],
+        });
+        let unproven: BTreeSet<NodeId> = unproven.cloned().collect();
+        if !unproven.is_empty() {
+            return Some(Obstacle::Unproven(unproven.into_iter().collect()));
         }
         let left = self.hold_left(level, reported);
         (!left.is_zero()).then_some(Obstacle::Hold(left))
@@ -360,7 +392,7 @@ impl Upgrades {
     ) -> Duration {
         let abilities = reported.values().filter_map(|reported| match reported {
             ReportedSupport::Supports(abilities) => Some(abilities),
-            ReportedSupport::Old | ReportedSupport::Nothing => None,
+            _ => None,
         });
         let (mut latest, mut is_first, mut is_promised) = (Duration::MAX, true, false);
         for abilities in abilities {
@@ -385,14 +417,10 @@ impl Upgrades {
         layout: &Arc<Layout>,
         ask: UpgradeAsk,
     ) -> BTreeMap<NodeId, ReportedSupport> {
-        let asked = layout.peers.iter().map(|peer| async move {
-            let reported = match self.ask(layout, peer, ask).await {
-                Some(abilities) => ReportedSupport::Supports(abilities),
-                None if self.is_old(peer) => ReportedSupport::Old,
-                None => ReportedSupport::Nothing,
-            };
-            (peer.id.clone(), reported)
-        });
+        let asked = layout
+            .peers
+            .iter()
+            .map(|peer| async move { (peer.id.clone(), self.ask(layout, peer, ask).await) });
         join_all(asked).await.into_iter().collect()
     }
 
@@ -401,11 +429,15 @@ impl Upgrades {
         layout: &Arc<Layout>,
         peer: &Arc<Peer>,
         ask: UpgradeAsk,
-    ) -> Option<Abilities> {
+    ) -> ReportedSupport {
         let deadline = Instant::now() + ASK_TIMEOUT;
         match self.peers.call(&layout.stamp, peer, Request::Upgrade(ask), deadline, None).await {
-            Ok(Answer::Upgrade(abilities)) => Some(*abilities),
-            _ => None,
+            Ok(Answer::Upgrade(abilities)) => ReportedSupport::Supports(*abilities),
+            Err(PeerFailure::Refused(Refusal::MembersUnproven(members))) => {
+                ReportedSupport::Unproven(members)
+            }
+            _ if self.is_old(peer) => ReportedSupport::Old,
+            _ => ReportedSupport::Nothing,
         }
     }
 
@@ -433,7 +465,7 @@ impl Upgrades {
             ReportedSupport::Supports(abilities) => {
                 abilities.admin.map(|admin| (id.clone(), admin))
             }
-            ReportedSupport::Old | ReportedSupport::Nothing => None,
+            _ => None,
         };
         let admins: BTreeMap<NodeId, AdminToken> = reported.iter().filter_map(admin).collect();
         let (at, now_ms) = (layout.stamp, self.runtime.agreed_ms());
@@ -442,7 +474,10 @@ impl Upgrades {
             if state.stamp() != at {
                 return Err(ChangeError::EpochChanged);
             }
-            Ok(with_admins(raised(state, level)?, &admins, now_ms))
+            let mut next = raised(state, level)?;
+            // In the same epoch, so that no new node finds the level without the `auth` that it has to inherit.
+            next.features.set_guard(self.peers.tightened_guard(layout));
+            Ok(with_admins(next, &admins, now_ms))
         });
         match proposed.await {
             Ok(state) => {

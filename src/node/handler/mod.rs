@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use self::callers::{check_caller, is_stranger};
+use self::callers::{check_caller, is_admitted, is_stranger};
 use crate::Node;
 use crate::greeting::Greetings;
 use crate::peers::ThisNode;
@@ -48,6 +48,9 @@ impl Handler for Node {
             );
         }
         match decode_with::<Gossip>(&message, self.runtime.release.messages) {
+            Ok((_, aside)) if !is_admitted(&self.layout, caller, aside.sender) => {
+                tracing::debug!("a membership message without credentials was dropped");
+            }
             Ok((gossip, aside)) => {
                 self.first_state.note_caller(&gossip.address);
                 self.cluster.epochs.fetch_if_later(&gossip.stamp, &gossip.address);

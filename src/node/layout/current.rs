@@ -26,7 +26,7 @@ use starling_types::{
 const READERS_AWAY: Duration = Duration::from_hours(24);
 
 pub struct CurrentLayout {
-    runtime: Arc<Runtime>,
+    pub(super) runtime: Arc<Runtime>,
     layout: ArcSwapOption<Layout>,
     /// The stamp of the layout's state, for tasks that wait for another one.
     pub present: Watched<Option<StateStamp>>,
@@ -130,6 +130,13 @@ impl CurrentLayout {
     /// The layout, once there is one.
     pub fn get(&self) -> Option<Arc<Layout>> {
         self.layout.load_full()
+    }
+
+    /// Reads the cluster state. Until there is a layout, that is the state with which the node has stopped.
+    pub fn of_state<T>(&self, read: impl FnOnce(&ClusterState) -> T) -> Option<T> {
+        let layout = self.layout.load();
+        let present = layout.as_ref().map(|layout| &*layout.state);
+        present.or(self.runtime.opened.state.as_ref()).map(read)
     }
 
     /// The layout, if this node serves.

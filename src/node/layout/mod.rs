@@ -7,6 +7,7 @@
 //! twice in the [`ReplicaSet`].
 
 mod current;
+mod guard;
 mod health;
 pub mod latency;
 mod place;
@@ -14,6 +15,7 @@ mod ring;
 
 pub(crate) use self::current::of_documents;
 pub use current::CurrentLayout;
+pub use guard::Unproven;
 pub use place::Place;
 
 use std::collections::BTreeSet;

@@ -22,7 +22,7 @@ use crate::view::{ClusterView, NodeRole, NodeState, PhaseView, TaskState};
 use starling_peer::messages::{BuildReport, Refusal, StartStage, Status, Task};
 use starling_protocol::cluster::{ClusterNode, Moves, Role};
 use starling_protocol::index::BuildState;
-use starling_types::{Bucket, LOST_SOURCES_SINCE, NodeId, Weight};
+use starling_types::{AuthMode, Bucket, LOST_SOURCES_SINCE, NodeId, Weight};
 
 /// Replicas are reported if they were not compared for this long, or for three repair intervals if that is longer.
 const LONG_UNCOMPARED: Duration = Duration::from_secs(600);
@@ -425,6 +425,11 @@ impl Overview {
             long_work: look.long_work(),
             repairs: look.repairs(),
             open: look.those(|status| status.is_open),
+            auth: look
+                .statuses()
+                .filter_map(|(id, status)| Some((id.clone(), AuthMode::named(&status.auth)?)))
+                .collect(),
+            without_credentials: look.those(|status| status.lacks_credentials),
             at_odds: look.at_odds(),
             certificates: look.certificates(self.runtime.agreed_ms()),
             silent: self.silent(look, &starting),

@@ -115,11 +115,11 @@ impl PeerFailure {
 
     /// Whether there was no connection to send anything on.
     pub fn is_out_of_reach(&self) -> bool {
-        use NotSentReason::{BreakerOpen, NoCommonVersion, Unreachable, Unresolved};
+        use NotSentReason::{BreakerOpen, NoCommonVersion, Unproven, Unreachable, Unresolved};
         matches!(
             self,
             Self::Transport(CallError::NotSent(
-                Unreachable | Unresolved | BreakerOpen | NoCommonVersion
+                Unreachable | Unresolved | BreakerOpen | NoCommonVersion | Unproven
             ))
         )
     }
@@ -137,6 +137,15 @@ impl PeerFailure {
     pub fn is_for_version(&self) -> bool {
         matches!(self, Self::Transport(CallError::NotSent(NotSentReason::NoCommonVersion)))
             || self.asked_version().is_some()
+    }
+
+    /// Whether the peer is running, but one side lacks the credentials that the other requires.
+    pub const fn is_for_credentials(&self) -> bool {
+        matches!(
+            self,
+            Self::Transport(CallError::NotSent(NotSentReason::Unproven))
+                | Self::Refused(Refusal::Unproven)
+        )
     }
 
     /// The metric's label.

@@ -2,6 +2,7 @@
 
 pub mod calls;
 pub mod membership;
+mod proofs;
 pub mod starts;
 
 use std::collections::BTreeSet;

@@ -481,7 +481,7 @@ impl Service for Arc<Node> {
     }
 
     fn auth(&self) -> AuthMode {
-        self.runtime.settings.auth
+        self.layout.auth()
     }
 
     fn identify(&self, proof: Proof<'_>) -> Result<Caller, CallerError> {

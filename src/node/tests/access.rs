@@ -12,6 +12,7 @@ use crate::operation::{
     CallerError, ChangeRequest, Grant, JoinRequest, MadeToken, NewToken, Proof, Service,
     TopologyError,
 };
+use starling_config::{Secret, Settings};
 use starling_protocol::bearer::{AdminToken, BearerToken, SECRET_BYTES};
 use starling_protocol::cluster::TokenError;
 use starling_storage::BoxFuture;
@@ -45,13 +46,19 @@ impl AdminFile for File {
 }
 
 /// The admin token file of a test node. It exists only if authentication is enforced, so other tests are unaffected.
-pub(super) fn admin_file(node: usize, auth: AuthMode) -> Option<Arc<dyn AdminFile>> {
+pub(super) fn admin_file(node: usize, auth: Option<AuthMode>) -> Option<Arc<dyn AdminFile>> {
     let file = || Arc::new(File { node, present: Mutex::new((1, false)) }) as Arc<dyn AdminFile>;
-    (auth == AuthMode::Enforce).then(file)
+    (auth == Some(AuthMode::Enforce)).then(file)
 }
 
-fn guarded(size: usize) -> World {
-    World::new(size).configure(|settings| settings.auth = AuthMode::Enforce)
+pub(super) fn give_secret(settings: &mut Settings) {
+    settings.cluster_secrets = vec![Some(Secret::new("the secret of a test".into()))];
+}
+
+pub(super) fn guarded(size: usize) -> World {
+    World::new(size)
+        .configure(|settings| settings.auth = Some(AuthMode::Enforce))
+        .configure(give_secret)
 }
 
 fn new_token(name: &str) -> NewToken {

@@ -21,6 +21,7 @@ mod expiry;
 mod faults;
 mod founders;
 mod growing;
+mod guard;
 mod handoff;
 mod holds;
 mod increments;

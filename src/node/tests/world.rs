@@ -288,6 +288,7 @@ impl World {
             settings.join = settings.initial_nodes.drain(..).map(|node| node.peer).collect();
             settings.auto_join = *applies;
         }
+        self.network.set_secret(&address(place), settings.has_credentials());
         self.starts += 1;
         let metrics = Arc::new(Metrics::new());
         let process = Process::simulated(tracing::Span::none());

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -33,6 +34,7 @@ const LOOK_UP_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct HttpTransport {
     options: Arc<HttpOptions>,
+    requires_proof: Arc<AtomicBool>,
     names: Names,
     runtime: Handle,
     jitter: Mutex<StdRng>,
@@ -50,6 +52,7 @@ impl HttpTransport {
     pub(super) fn with_names(options: HttpOptions, rng_seed: u64, names: Names) -> Self {
         Self {
             options: Arc::new(options),
+            requires_proof: Arc::default(),
             names,
             runtime: Handle::current(),
             jitter: Mutex::new(StdRng::seed_from_u64(rng_seed)),
@@ -103,7 +106,8 @@ impl HttpTransport {
         let mut jitter = self.jitter.lock();
         let jitter = StdRng::from_rng(&mut *jitter);
         let (place, options) = (self.names.place(address), Arc::clone(&self.options));
-        Peer::new(address.clone(), place, options, self.runtime.clone(), jitter)
+        let requires_proof = Arc::clone(&self.requires_proof);
+        Peer::new(address.clone(), place, options, requires_proof, self.runtime.clone(), jitter)
     }
 }
 
@@ -149,6 +153,14 @@ impl Transport for HttpTransport {
         if let Some(credentials) = &self.options.tls {
             credentials.revoked().set(revoked);
         }
+    }
+
+    fn is_proven(&self, peer: &PeerAddress) -> bool {
+        self.of_known(peer, |peer| peer.is_proven()).unwrap_or_default()
+    }
+
+    fn require_proof(&self, is_required: bool) {
+        self.requires_proof.store(is_required, Ordering::Relaxed);
     }
 
     fn certificates_end(&self) -> Option<i64> {

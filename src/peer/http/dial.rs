@@ -7,7 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use hyper::client::conn::http1;
+use http::{Request, Response};
+use http_body_util::Empty;
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -15,9 +18,10 @@ use tokio::time::timeout;
 use crate::address::PeerAddress;
 use crate::http::names::{FoundAddresses, Lookup, Names};
 use crate::http::options::HttpOptions;
+use crate::http::proof::{Challenge, Challenges, ProofKeys, Side};
 use crate::http::upgrade::Agreed;
 use crate::http::{socket, upgrade};
-use crate::transport::{LONGEST_LOOK_UP, Lane};
+use crate::transport::{LONGEST_LOOK_UP, Lane, NotSentReason};
 use starling_tls::{Credentials, Standing, Stream, speaks_no_tls};
 
 /// How long to wait for one address of a name before trying the next address in parallel.
@@ -40,6 +44,8 @@ pub(super) enum DialError {
     NoCommonVersion,
     #[error("the address is not a Starling peer port: it responded with {0}")]
     Refused(http::StatusCode),
+    #[error("{}", NotSentReason::Unproven)]
+    Unproven,
     #[error("no answer in time")]
     TimedOut,
 }
@@ -49,6 +55,8 @@ pub(super) struct Dialled {
     pub(super) stream: Stream,
     /// Tracks whether the peer's certificate has been revoked. `None` without TLS.
     pub(super) standing: Option<Standing>,
+    /// The peer has shown a certificate, or has proved the secret.
+    pub(super) is_proven: bool,
     /// Bytes that were read past the HTTP headers.
     pub(super) read_ahead: Bytes,
     /// The version of the peer protocol that both sides chose.
@@ -72,8 +80,11 @@ impl Doubt {
 }
 
 impl DialError {
-    /// Whether either side rejected the other's certificate, which an operator has to fix.
-    pub(super) fn is_for_certificates(&self) -> bool {
+    /// Whether either side rejected the other's credentials, which an operator has to fix.
+    pub(super) fn is_for_credentials(&self) -> bool {
+        if matches!(self, Self::Unproven) {
+            return true;
+        }
         let mut causes =
             std::iter::successors(Some(self as &dyn std::error::Error), |e| e.source());
         causes.any(|cause| {
@@ -141,11 +152,17 @@ async fn connect(
         None => (Stream::Plain(connect_bare(sockets).await?), None),
         Some(credentials) => secure(sockets, credentials).await?,
     };
+    let has_certificate = standing.is_some();
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let exchange = async {
-        let response = sender.send_request(upgrade::request(to, lane, versions)).await?;
+        let request = upgrade::request(to, lane, versions);
+        let (response, is_proven) = if has_certificate {
+            (sender.send_request(request).await?, true)
+        } else {
+            send_with_proof(&mut sender, request, &options.proof_keys).await?
+        };
         match upgrade::agreed(&response, versions) {
-            Agreed::On(version) => Ok((hyper::upgrade::on(response).await?, version)),
+            Agreed::On(version) => Ok((hyper::upgrade::on(response).await?, version, is_proven)),
             Agreed::OnNone => Err(DialError::NoCommonVersion),
             Agreed::Not => Err(DialError::Refused(response.status())),
         }
@@ -158,9 +175,32 @@ async fn connect(
         result = &mut exchange => result,
         _ = connection.with_upgrades() => exchange.await,
     };
-    let (upgraded, version) = upgraded?;
+    let (upgraded, version, is_proven) = upgraded?;
     let (stream, read_ahead) = upgrade::into_stream(upgraded);
-    Ok(Dialled { stream, standing, read_ahead, version, doubt: None })
+    Ok(Dialled { stream, standing, is_proven, read_ahead, version, doubt: None })
+}
+
+/// Sends the upgrade request, and exchanges proofs if both sides have a secret. Returns the last response, and whether
+/// the listener has proved one of this node's secrets.
+async fn send_with_proof(
+    sender: &mut SendRequest<Empty<Bytes>>,
+    mut request: Request<Empty<Bytes>>,
+    keys: &ProofKeys,
+) -> hyper::Result<(Response<Incoming>, bool)> {
+    let Some(of_dialler) = keys.challenge() else {
+        return Ok((sender.send_request(request).await?, false));
+    };
+    of_dialler.write(request.headers_mut());
+    let response = sender.send_request(request.clone()).await?;
+    let Some(of_listener) = Challenge::read(response.headers()) else {
+        return Ok((response, false));
+    };
+    let challenges = Challenges { of_dialler, of_listener };
+    challenges.prove(Side::Dialler, keys, request.headers_mut());
+    sender.ready().await?;
+    let response = sender.send_request(request).await?;
+    let is_proven = challenges.is_proved(Side::Listener, keys, response.headers());
+    Ok((response, is_proven))
 }
 
 async fn connect_bare(sockets: &[SocketAddr]) -> io::Result<TcpStream> {

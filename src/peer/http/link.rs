@@ -242,7 +242,8 @@ impl Link {
         let options = peer.options();
         let found = self.find(peer).await?;
         let dialled = dial(found, peer.address(), self.lane, options).await?;
-        let Dialled { stream, standing, read_ahead, version, doubt } = dialled;
+        let Dialled { stream, standing, is_proven, read_ahead, version, doubt } = dialled;
+        peer.check_proof(is_proven)?;
         peer.spoke(version);
         let connection = Connection::new(options, Arc::clone(&peer.counters().volume), version);
         let line = Arc::clone(connection.line());

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::Request;
+use http::{Request, Response, StatusCode};
+use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -22,6 +23,7 @@ use tokio::time::{sleep, timeout};
 use crate::http::line::{Line, Volume};
 use crate::http::notice::Notice;
 use crate::http::options::HttpOptions;
+use crate::http::proof::{Challenge, Challenges, Side};
 use crate::http::session::{Session, SessionEnd};
 use crate::http::wire::Wire;
 use crate::http::{socket, upgrade};
@@ -201,6 +203,14 @@ struct Sender {
     standing: Option<Standing>,
 }
 
+/// The progress of a connection before its upgrade.
+#[derive(Default)]
+struct Handshake {
+    challenges: Option<Challenges>,
+    has_proved: bool,
+    upgrade: Option<OnUpgrade>,
+}
+
 /// State shared by all connections.
 struct Service {
     handler: Arc<dyn Handler>,
@@ -229,20 +239,16 @@ impl Service {
 
     /// Identifies the caller and upgrades the connection. Returns `None` if either step fails.
     async fn greeted(&self, stream: TcpStream, newcomer: Newcomer) -> Option<(Upgraded, Sender)> {
-        match &self.options.tls {
-            None => {
-                let upgraded = self.upgraded(Stream::Plain(stream)).await;
-                drop(newcomer);
-                Some((upgraded?, Sender::default()))
-            }
-            Some(credentials) => {
-                let (stream, sender, newcomer) =
-                    self.secured(stream, newcomer, credentials).await?;
-                let upgraded = self.upgraded(stream).await;
-                drop(newcomer);
-                Some((upgraded?, sender))
-            }
+        let (stream, mut sender, newcomer) = match &self.options.tls {
+            None => (Stream::Plain(stream), Sender::default(), Some(newcomer)),
+            Some(credentials) => self.secured(stream, newcomer, credentials).await?,
+        };
+        let (upgraded, has_proved) = self.upgraded(stream).await?;
+        drop(newcomer);
+        if has_proved && sender.caller == Caller::Unproven {
+            sender.caller = Caller::KnowsSecret;
         }
+        Some((upgraded, sender))
     }
 
     /// Performs the TLS handshake. A caller without a valid certificate gets no further than the handshake.
@@ -275,17 +281,12 @@ impl Service {
         }
     }
 
-    /// Serves the connection's HTTP request. Returns `None` unless the connection is upgraded.
-    async fn upgraded(&self, stream: Stream) -> Option<Upgraded> {
-        let asked: Mutex<Option<OnUpgrade>> = Mutex::new(None);
-        let service = service_fn(|mut request: Request<Incoming>| {
-            let (response, upgrades) = upgrade::answer(&request, self.options.versions);
-            if upgrades {
-                let mut asked = asked.lock();
-                *asked = Some(hyper::upgrade::on(&mut request));
-            } else {
-                self.wrong(&response.status());
-            }
+    /// Serves the connection's HTTP requests. Returns the upgraded connection, and whether its dialler has proved the
+    /// secret.
+    async fn upgraded(&self, stream: Stream) -> Option<(Upgraded, bool)> {
+        let handshake = Mutex::new(Handshake::default());
+        let service = service_fn(|request: Request<Incoming>| {
+            let response = self.respond(request, &mut handshake.lock());
             std::future::ready(Ok::<_, std::convert::Infallible>(response))
         });
         let served = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
@@ -293,8 +294,37 @@ impl Service {
             self.wrong(&error);
             return None;
         }
-        let asked = asked.into_inner();
-        asked?.await.ok()
+        let Handshake { upgrade, has_proved, .. } = handshake.into_inner();
+        Some((upgrade?.await.ok()?, has_proved))
+    }
+
+    fn respond(
+        &self,
+        mut request: Request<Incoming>,
+        handshake: &mut Handshake,
+    ) -> Response<Full<Bytes>> {
+        let (mut response, upgrades) = upgrade::answer(&request, self.options.versions);
+        if !upgrades {
+            self.wrong(&response.status());
+            return response;
+        }
+        let keys = &self.options.proof_keys;
+        if let Some(challenges) = handshake.challenges {
+            handshake.has_proved = challenges.is_proved(Side::Dialler, keys, request.headers());
+            if handshake.has_proved {
+                challenges.prove(Side::Listener, keys, response.headers_mut());
+            }
+        } else if let Some(of_dialler) = Challenge::read(request.headers())
+            && let Some(of_listener) = keys.challenge()
+        {
+            handshake.challenges = Some(Challenges { of_dialler, of_listener });
+            let mut challenge = Response::new(Full::default());
+            *challenge.status_mut() = StatusCode::UNAUTHORIZED;
+            of_listener.write(challenge.headers_mut());
+            return challenge;
+        }
+        handshake.upgrade = Some(hyper::upgrade::on(&mut request));
+        response
     }
 
     async fn serve_frames(

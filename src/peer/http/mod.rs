@@ -19,6 +19,7 @@
 //!
 //! One task reads and writes each connection (`wire.rs`). `link.rs` maintains the connection, `breaker.rs` decides when
 //! to redial, `names.rs` resolves addresses, and `session.rs` passes requests to the node.
+//! A certificate or `proof.rs` shows who is at the other end. The node decides whom it serves without either.
 
 mod breaker;
 mod client;
@@ -34,6 +35,7 @@ mod notice;
 mod options;
 mod outbox;
 mod peer;
+mod proof;
 mod session;
 mod socket;
 mod statistics;
@@ -48,3 +50,4 @@ pub use client::HttpTransport;
 pub use dial::takes_connections;
 pub use listener::{ListenerStatistics, PeerListener, PeerServer};
 pub use options::HttpOptions;
+pub use proof::ProofKeys;

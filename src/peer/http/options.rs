@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::http::proof::ProofKeys;
 use starling_tls::Credentials;
 use starling_types::{MessageVersions, Release};
 
@@ -11,8 +12,10 @@ use starling_types::{MessageVersions, Release};
 pub struct HttpOptions {
     /// The versions of the peer protocol that this node speaks. Default: those of this release.
     pub versions: MessageVersions,
-    /// This node's certificate and the authorities that it trusts. Default: no TLS, and anyone may connect.
+    /// This node's certificate and the authorities that it trusts. Default: no TLS.
     pub tls: Option<Arc<Credentials>>,
+    /// The keys for proofs on connections without TLS. Default: none.
+    pub proof_keys: ProofKeys,
     /// The largest request, response or one-way message, in bytes. Default 64 MiB, at most `u32::MAX`. Must be the same
     /// on all nodes: a larger frame ends the connection.
     pub max_frame_bytes: usize,
@@ -52,6 +55,7 @@ impl Default for HttpOptions {
         Self {
             versions: Release::claimed().messages,
             tls: None,
+            proof_keys: ProofKeys::default(),
             max_frame_bytes: 64 << 20,
             max_queue_bytes: 64 << 20,
             max_queue_frames: 65_536,

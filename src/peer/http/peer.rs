@@ -32,8 +32,12 @@ pub(super) struct Peer {
     version: AtomicU8,
     /// The last failed connection attempt has timed out.
     has_timed_out: AtomicBool,
-    /// The last certificate error that was logged.
+    /// The last error about credentials that was logged.
     mistrust: Mutex<Option<String>>,
+    /// Whether the peer proved its credentials on its latest connection. `None` before the first one.
+    is_proven: Mutex<Option<bool>>,
+    /// See [`Transport::require_proof`](crate::Transport::require_proof). All peers share it.
+    requires_proof: Arc<AtomicBool>,
 }
 
 /// No version of the peer protocol has this number.
@@ -44,6 +48,7 @@ impl Peer {
         address: PeerAddress,
         place: Place,
         options: Arc<HttpOptions>,
+        requires_proof: Arc<AtomicBool>,
         runtime: Handle,
         jitter: StdRng,
     ) -> Arc<Self> {
@@ -54,6 +59,8 @@ impl Peer {
             version: AtomicU8::new(options.versions.newest()),
             has_timed_out: AtomicBool::new(false),
             mistrust: Mutex::default(),
+            is_proven: Mutex::default(),
+            requires_proof,
             options,
             runtime,
             links: Lane::ALL.map(Link::new),
@@ -97,8 +104,22 @@ impl Peer {
         }
     }
 
-    /// Handles a failed connection attempt: records a version mismatch, and logs a certificate error unless it repeats
-    /// the previous one.
+    /// Records whether a new connection is proven, and rejects it if it had to be.
+    pub(super) fn check_proof(&self, is_proven: bool) -> Result<(), DialError> {
+        *self.is_proven.lock() = Some(is_proven);
+        if self.lacks_proof() { Err(DialError::Unproven) } else { Ok(()) }
+    }
+
+    pub(super) fn is_proven(&self) -> bool {
+        *self.is_proven.lock() == Some(true)
+    }
+
+    fn lacks_proof(&self) -> bool {
+        self.requires_proof.load(Ordering::Relaxed) && *self.is_proven.lock() == Some(false)
+    }
+
+    /// Handles a failed connection attempt: records a version mismatch, and logs an error about credentials unless it
+    /// repeats the previous one.
     pub(super) fn note_failure(&self, error: &DialError) {
         self.has_timed_out.store(matches!(error, DialError::TimedOut), Ordering::Relaxed);
         if matches!(error, DialError::NoCommonVersion) {
@@ -107,11 +128,11 @@ impl Peer {
             // The incompatible peer has stopped or was replaced.
             self.version.store(self.options.versions.newest(), Ordering::Relaxed);
         }
-        if error.is_for_certificates() {
+        if error.is_for_credentials() {
             let reason = Some(error.to_string());
             let mut known = self.mistrust.lock();
             if *known != reason {
-                tracing::warn!(to = %self.address, %error, "cannot connect to a peer: a certificate was rejected");
+                tracing::warn!(to = %self.address, %error, "cannot connect to a peer: credentials were rejected");
                 *known = reason;
             }
         }
@@ -124,7 +145,11 @@ impl Peer {
 
     /// The error for a call that got no connection.
     fn reason(&self, reason: NotSentReason) -> CallError {
-        CallError::NotSent(if self.is_foreign() { NotSentReason::NoCommonVersion } else { reason })
+        CallError::NotSent(match reason {
+            _ if self.is_foreign() => NotSentReason::NoCommonVersion,
+            _ if self.lacks_proof() => NotSentReason::Unproven,
+            other => other,
+        })
     }
 
     const fn link(&self, lane: Lane) -> &Link {

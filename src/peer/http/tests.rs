@@ -5,6 +5,7 @@ mod calls;
 mod intruders;
 mod links;
 mod names;
+mod proofs;
 mod versions;
 
 use std::net::SocketAddr;
@@ -27,6 +28,8 @@ use starling_types::Release;
 const LONG: Duration = Duration::from_secs(60);
 /// A request that the handler holds until the gate has a permit.
 const HELD: &[u8] = b"hold this";
+/// A request for what its connection has proved.
+const WHO: &[u8] = b"who am I";
 /// A request that makes the handler panic.
 const PANIC: &[u8] = b"panic";
 
@@ -51,8 +54,11 @@ impl Echo {
 }
 
 impl Handler for Echo {
-    fn call(self: Arc<Self>, _: Caller, request: Bytes) -> BoxFuture<'static, Bytes> {
+    fn call(self: Arc<Self>, caller: Caller, request: Bytes) -> BoxFuture<'static, Bytes> {
         async move {
+            if request == WHO {
+                return format!("{caller:?}").into();
+            }
             assert_ne!(request, PANIC, "as asked for");
             if request == HELD {
                 self.tell(Event::Begun);

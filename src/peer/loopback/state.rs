@@ -187,6 +187,8 @@ pub(super) struct NetworkState {
     climate: Link,
     faults: BTreeMap<Direction, Link>,
     pub(super) isolated: BTreeSet<PeerAddress>,
+    /// The nodes that have the cluster's secret.
+    pub(super) with_secret: BTreeSet<PeerAddress>,
     figures: BTreeMap<Direction, Figures>,
     random: StdRng,
     witness: Option<Witness>,
@@ -202,6 +204,7 @@ impl NetworkState {
             climate: Link::default(),
             faults: BTreeMap::new(),
             isolated: BTreeSet::new(),
+            with_secret: BTreeSet::new(),
             figures: BTreeMap::new(),
             random: StdRng::seed_from_u64(seed),
             witness: None,

@@ -1,7 +1,6 @@
 //! The authorization table for peer requests.
 //!
-//! It applies only with TLS, which authenticates the sender. Without TLS, anyone who reaches the peer port may send any
-//! request.
+//! It applies only with TLS, which names the sender. Without TLS, a sender that is served at all may send any request.
 
 use super::{Request, UpgradeAsk};
 use starling_protocol::cluster::Change;

@@ -249,6 +249,7 @@ impl Versioned for Reply {
                 | Answer::PurgesAndDetails(..),
             ) => 15,
             Ok(Answer::Health(_) | Answer::CensusWithExpired(_)) | Err(Refusal::Sick(_)) => 16,
+            Err(Refusal::Unproven | Refusal::MembersUnproven(_)) => 17,
             Ok(Answer::State(state)) => state.since(),
             Ok(Answer::Census(_)) => 13,
             Ok(Answer::Vote(vote)) => match &**vote {

@@ -1,7 +1,7 @@
 //! The reasons for which a node rejects a peer's request.
 
 use serde::{Deserialize, Serialize};
-use starling_types::PurgeNumber;
+use starling_types::{NodeId, PurgeNumber};
 
 /// Why a request was refused. The request had no effect, unless the variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -79,4 +79,13 @@ pub enum Refusal {
     /// The receiver has stepped aside, so it grants no turn and mints no write. Since version 16.
     #[error("it is much slower than the other nodes, and has stepped aside")]
     Sick(super::HealthNotice),
+    /// The cluster enforces tokens, and the connection has proved no credentials. Since version 17.
+    #[error(
+        "its cluster enforces tokens, so a node needs credentials: the cluster's secret (STARLING_CLUSTER_SECRET), or \
+         a certificate (`starling cluster invite`)"
+    )]
+    Unproven,
+    /// The receiver can't take feature level 6 until it has exchanged proofs with these members. Since version 17.
+    #[error("some members have not proved their credentials")]
+    MembersUnproven(Vec<NodeId>),
 }

@@ -48,6 +48,8 @@ pub struct Status {
     pub auth: String,
     /// The node serves unauthenticated clients, even from other machines.
     pub is_open: bool,
+    /// The node has neither a certificate nor a `cluster.secret`.
+    pub lacks_credentials: bool,
     /// Fingerprints of the secrets accepted for context tokens. The first secret seals new tokens. Empty if not
     /// reported.
     pub secrets: Vec<u32>,
@@ -222,6 +224,7 @@ impl From<Tagged> for Status {
             tls: fields.get(16),
             auth: fields.get(20).unwrap_or_default(),
             is_open: fields.get(21).unwrap_or_default(),
+            lacks_credentials: fields.get(24).unwrap_or_default(),
             secrets: fields.get(22).unwrap_or_default(),
             certificates_end: fields.get(23),
             now_ms: fields.get(30),
@@ -268,6 +271,7 @@ impl From<Status> for Tagged {
         }
         fields.set(20, &status.auth);
         fields.set(21, &status.is_open);
+        fields.set(24, &status.lacks_credentials);
         fields.set(22, &status.secrets);
         if let Some(end) = &status.certificates_end {
             fields.set(23, end);

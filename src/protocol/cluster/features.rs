@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::declared::{DECLARED, DECLARED_ONLY, USED_NAMES, UsedNames};
 use super::drops::{DROPS, Drops};
 use super::feeds::FEEDS;
+use super::guard::{GUARD, Guard};
 use super::indexes::INDEXES;
 use super::limits::LIMITS;
 use super::per_bucket::{BucketField, PerBucket};
@@ -74,6 +75,7 @@ pub struct Features {
     pub(super) sites: Arc<Sites>,
     pub(super) site_history: Arc<SiteHistory>,
     pub(super) drops: Arc<Drops>,
+    pub(super) guard: Guard,
     pub(super) is_declared_only: bool,
     pub(super) used_names: Option<Arc<UsedNames>>,
 }
@@ -165,6 +167,7 @@ impl Features {
             SITES => self.sites = self.get(number).unwrap_or_default(),
             SITE_HISTORY => self.site_history = self.get(number).unwrap_or_default(),
             DROPS => self.drops = self.get(number).unwrap_or_default(),
+            GUARD => self.guard = self.get(number).unwrap_or_default(),
             DECLARED_ONLY => self.is_declared_only = self.get(number).unwrap_or_default(),
             USED_NAMES => self.used_names = self.get(number).flatten(),
             _ => {}

@@ -181,6 +181,8 @@ pub(super) fn inherit(state: &mut ClusterState, folders: &Folders) {
     state.features.change_sites(std::mem::take);
     // An older copy may hold names that were empty when the list was made.
     state.features.set_used_names(None);
+    // The copies may run without the old cluster's credentials.
+    state.features.set_guard(super::Guard { requires_proof: false, ..base.features.guard() });
     let former =
         state.nodes.iter().filter_map(|node| Some(to_push(state, node, folders.get(&node.id)?)));
     let mut former: Vec<Former> = former.flatten().collect();

@@ -10,12 +10,15 @@ from .answers import Answer
 REQUEST_ID = "Starling-Request-Id"
 
 # The prefix tells this library's ids from those that a proxy or a node has made.
-_IS_FROM_THIS_LIBRARY = re.compile(r"py-[0-9a-f]{32}").fullmatch
+_IS_FROM_THIS_LIBRARY = re.compile(r"py[0-9a-f]{30}").fullmatch
 
 
 def new_request_id() -> str:
-    """Creates an id from the system's randomness, which a fork does not copy."""
-    return f"py-{secrets.token_hex(16)}"
+    """Creates an id from the system's randomness, which a fork does not copy.
+
+    It is as long as a node's own ids, so that an overloaded node can refuse the request cheaply.
+    """
+    return f"py{secrets.token_hex(15)}"
 
 
 def check_request_id(answer: Answer, sent: str) -> None:

@@ -70,7 +70,7 @@ pub fn schemes() -> Value {
         "type": "http",
         "scheme": "bearer",
         "description": "starling_<id>_<secret>, from POST /v1/tokens or a node's file admin-token. A client certificate \
-            that has a token may stand for it. Needed where the setting auth is enforce"
+            that has a token may stand for it. Needed where the setting auth is enforce. An invalid one is refused on every node"
     }})
 }
 

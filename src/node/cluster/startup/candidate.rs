@@ -22,7 +22,7 @@ use starling_peer::messages::{Answer, Candidate, Refusal, Reply, Request};
 use starling_protocol::cluster::renewal::RenewalError;
 use starling_protocol::cluster::{Change, ClusterState, Joiner, StampedState, Standing};
 use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
-use starling_types::{ClusterId, FIRST_VOTERS_SINCE};
+use starling_types::{ClusterId, FIRST_VOTERS_SINCE, FeatureLevel};
 
 /// Why a candidate does not serve.
 const TO_BE_APPLIED: &str = "waiting to be applied: see `starling cluster plan` and `apply`";
@@ -35,6 +35,15 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a node may take to begin the transition that a candidate requests.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The outcome of one round of announcements.
+#[derive(Default)]
+struct Shown {
+    /// The addresses that have responded, and their states.
+    shown: Vec<(PeerAddress, StampedState)>,
+    /// Why a node that runs can't work with this one, if credentials are the cause.
+    mistrust: Option<String>,
+}
 
 impl FirstState {
     /// Waits until a state lists this node, and persists that state.
@@ -62,7 +71,8 @@ impl FirstState {
             }
             self.runtime.set_start_reason(&why);
             let addresses = self.addresses(known.as_ref()).await;
-            let shown = self.show_to(&addresses, &responders, known.as_ref()).await;
+            let Shown { shown, mistrust } =
+                self.show_to(&addresses, &responders, known.as_ref()).await;
             let states: Vec<StampedState>;
             (responders, states) = shown.into_iter().unzip();
             let offered = self.epochs.take_offered().map(StampedState::new);
@@ -81,6 +91,13 @@ impl FirstState {
                 if self.runtime.opened.copied_folder().is_some() {
                     return Err(RenewalError::LeftOut.into());
                 }
+                let checked = self.runtime.settings.check_as_candidate(state);
+                if checked.is_err() && state.features.level() == FeatureLevel::default() {
+                    why = "waiting for the new cluster to pass on its `auth`".into();
+                    tokio::time::sleep(SHOW_EVERY).await;
+                    continue;
+                }
+                checked?;
                 // This node may wait for its disk, so an operator may copy its files in.
                 if !applies && !is_parked && state.node(&identity.node).is_some() {
                     is_parked = self.is_empty().await && self.disk.store.park().await;
@@ -99,6 +116,8 @@ impl FirstState {
                         Err(error) => format!("it could not be applied yet: {error}"),
                     },
                 };
+            } else if let Some(mistrust) = mistrust {
+                why = mistrust;
             } else {
                 let names: Vec<String> = addresses.iter().map(ToString::to_string).collect();
                 why = format!("none of {} answers", names.join(", "));
@@ -140,14 +159,13 @@ impl FirstState {
     }
 
     /// Announces this node at the first addresses, and to the members that responded last time: the first voters may have
-    /// moved. Goes on to further addresses if none responds, or if the cluster's release needs that. Returns the
-    /// addresses that have responded, and their states.
+    /// moved. Goes on to further addresses if none responds, or if the cluster's release needs that.
     async fn show_to(
         &self,
         addresses: &[PeerAddress],
         responders: &[PeerAddress],
         known: Option<&StampedState>,
-    ) -> Vec<(PeerAddress, StampedState)> {
+    ) -> Shown {
         let candidate = self.candidate().await;
         let known = known.filter(|it| it.state.features.level() >= FIRST_VOTERS_SINCE);
         let show = async |address: &PeerAddress| {
@@ -156,27 +174,35 @@ impl FirstState {
                 None => Request::Join(Box::new(candidate.clone())),
             };
             let outgoing = Outgoing::control(request, Instant::now() + ASK_TIMEOUT);
-            let state = match self.peers.call_address(address, outgoing).await.ok()? {
-                Answer::State(state) => StampedState::new(*state),
-                Answer::Delta(Some(delta)) => delta.apply(known?)?,
-                Answer::Delta(None) => known?.clone(),
-                _ => return None,
-            };
-            Some((address.clone(), state))
+            (address.clone(), self.peers.call_address(address, outgoing).await)
+        };
+        let state_in = |answer| match answer {
+            Answer::State(state) => Some(StampedState::new(*state)),
+            Answer::Delta(Some(delta)) => delta.apply(known?),
+            Answer::Delta(None) => known.cloned(),
+            _ => None,
         };
         let responders = &responders[..FIRST_VOTERS.min(responders.len())];
         let is_likely = |(place, address): &(usize, &PeerAddress)| {
             known.is_none() || *place < FIRST_VOTERS || responders.contains(address)
         };
         let (likely, rest): (Vec<_>, Vec<_>) = addresses.iter().enumerate().partition(is_likely);
-        let mut shown = Vec::new();
+        let mut round = Shown::default();
         for some in [likely, rest] {
-            if shown.is_empty() {
-                shown
-                    .extend(join_all(some.iter().map(|it| show(it.1))).await.into_iter().flatten());
+            if !round.shown.is_empty() {
+                break;
+            }
+            for (address, reply) in join_all(some.iter().map(|it| show(it.1))).await {
+                match reply {
+                    Ok(answer) => round.shown.extend(state_in(answer).map(|it| (address, it))),
+                    Err(failure) if failure.is_for_credentials() => {
+                        round.mistrust = Some(format!("can't join through {address}: {failure}"));
+                    }
+                    Err(_) => {}
+                }
             }
         }
-        shown
+        round
     }
 
     /// Asks the nodes in turn to begin the transition that adds this node.

@@ -4,7 +4,7 @@ use crate::view::HistoryView;
 use starling_peer::messages::{ExactTrouble, Resource, StartStage};
 use starling_protocol::index::{BuildState, DeclaredIndex};
 use starling_protocol::pull::{LinkNote, PullNote};
-use starling_types::{Bucket, NodeId, SiteName, TokenId};
+use starling_types::{AuthMode, Bucket, NodeId, SiteName, TokenId};
 
 /// The cluster as one node knows it. An empty or `None` field means that the situation does not apply.
 #[derive(Clone, Debug, Default)]
@@ -74,6 +74,10 @@ pub struct Facts {
     pub repairs: Vec<(NodeId, String)>,
     /// Nodes that accept unauthenticated requests from other machines.
     pub open: Vec<NodeId>,
+    /// The mode in which each node serves clients.
+    pub auth: Vec<(NodeId, AuthMode)>,
+    /// Nodes with neither a certificate nor a secret.
+    pub without_credentials: Vec<NodeId>,
     /// A node, and another one that rejects its context tokens.
     pub at_odds: Option<(NodeId, NodeId)>,
     /// Nodes whose certificates expire soon, with the seconds left. Zero or less means expired.

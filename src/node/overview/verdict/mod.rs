@@ -3,6 +3,7 @@
 //! Each situation is a function that returns a finding if it applies. They are ordered by importance. The first finding
 //! becomes the verdict's sentence, and the others are listed after it.
 
+mod access;
 mod certificates;
 mod exact;
 mod facts;
@@ -86,6 +87,8 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     troubles::repairing,
     troubles::not_compared,
     troubles::history_stopped,
+    access::more_open,
+    access::without_credentials,
     certificates::expires,
     tokens::expires,
     troubles::overloaded,
