@@ -27,6 +27,7 @@ scrape_configs:
     # authorization:
     #   credentials_file: prometheus.token
     # Both paths are relative to this file.
+    # Without a token or TLS, name each node by its IP address, its `advertise_http`, or one of its `allowed_hosts`.
     static_configs:
       - targets: ["127.0.0.1:7070", "127.0.0.1:7080", "127.0.0.1:7090"]
         labels:

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::changes::{Events, switch};
 use crate::cluster::Cluster;
-use crate::http::{Client, Request, ask};
+use crate::http::{Client, Connection, Request, ask};
 use crate::ports::Port;
 use crate::process::{eventually, run};
 
@@ -158,9 +158,18 @@ async fn wait_for_changes(cluster: &Cluster, proxy: &Proxy) {
     events.until("k").await;
 }
 
+/// Checks that the proxy passes `Host` on. Otherwise a website could read the nodes by DNS rebinding.
+async fn assert_foreign_host_is_refused(proxy: &Proxy) {
+    let mut connection = Connection::open(proxy.port.address()).await.expect("it connects");
+    let request = b"GET /v1/buckets HTTP/1.1\r\nHost: another-site.example\r\n\r\n";
+    connection.send(request).await.expect("it is sent");
+    connection.answer("GET").await.expect("a response").expect_problem(403, "foreign-host");
+}
+
 async fn restart_all_then_hang_one(program: &str) {
     let mut cluster = Cluster::with(3, "shutdown_delay = \"3s\"\n").await;
     let proxy = Proxy::start(program, &cluster).await;
+    assert_foreign_host_is_refused(&proxy).await;
     wait_for_changes(&cluster, &proxy).await;
     let clients = Clients::start(&proxy);
     for i in 0..3 {
