@@ -32,10 +32,10 @@ const [url, done] = arguments;
 fetch(url, {method: "POST", mode: "no-cors"}).then(() => done("sent"), error => done(String(error)));
 """
 
-# Reads the status and the code of an answer, or says that the browser hides it.
+# Reads the status and the code of an answer, or says that the browser hides it. The header needs a preflight.
 LOOK = """
 const [url, method, done] = arguments;
-fetch(url, {method, headers: {Authorization: "Bearer none"}}).then(
+fetch(url, {method, headers: {"Starling-Timeout": "5s"}}).then(
   answer => done(`${answer.status} ${answer.headers.get("Starling-Error")}`), () => done("hidden"));
 """
 

@@ -59,7 +59,8 @@ class Passage(BaseHTTPRequestHandler):
     do_HEAD = do_POST = do_GET
 
     def pass_on(self, body: bytes) -> None:
-        """Forwards the request to the node."""
+        """Forwards the request without its token, which the node would refuse as unknown."""
+        del self.headers["Authorization"]
         node = HTTPConnection("127.0.0.1", self.server.node_port, timeout=60)
         try:
             node.request(self.command, self.path, body or None, dict(self.headers.items()))

@@ -1,6 +1,7 @@
 """A temporary cluster for the checks of the web page."""
 
 import json
+import secrets
 import sys
 import urllib.request
 from email.message import Message
@@ -27,6 +28,7 @@ class Cluster(ClusterScript):
     def start_with_tokens(self) -> None:
         """Starts three nodes that enforce tokens. Later requests use an admin token."""
         self.environment["STARLING_AUTH"] = "enforce"
+        self.environment["STARLING_CLUSTER_SECRET"] = secrets.token_hex()
         self.run("up", "3")
         self.token = Path(self.environment["CLUSTER_DIR"], "node-1/data/admin-token").read_text().strip()
 
