@@ -15,6 +15,7 @@ pub mod limits;
 pub mod node_clock;
 pub mod pages;
 pub mod polling;
+pub mod private;
 pub mod progress;
 pub mod retry;
 pub mod sites;

@@ -1,7 +1,7 @@
 //! Where backups are stored: a folder, or a bucket of S3.
 
 use std::collections::BTreeSet;
-use std::fs::DirBuilder;
+use std::fs::{DirBuilder, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -20,9 +20,11 @@ use tokio::time::timeout;
 use walkdir::os::unix::MetadataExt as _;
 use walkdir::{DirEntry, WalkDir};
 
-use super::catalog::is_litter;
+use super::catalog::{BACKUPS, FILES, is_litter};
+use super::history::HISTORY;
 use super::s3::{Hanging, S3Call, S3Server};
 use starling_admin::errors::WrongUsage;
+use starling_admin::private;
 use starling_admin::progress::Progress;
 
 /// How often one object is written. Some servers keep every version, and refuse writes beyond a limit.
@@ -71,12 +73,15 @@ impl TargetPlace {
         Ok(BackupTarget { storage: TargetStorage::Folder(folder, store), name, progress })
     }
 
-    /// Opens the target. A missing folder is created, readable only by its owner.
+    /// Opens the target for new data. A missing folder is created, readable only by its owner. An existing one keeps
+    /// its mode, because it may be a mount point or have other files.
     pub fn create(&self) -> anyhow::Result<BackupTarget> {
         if !self.target.starts_with("s3://") {
             create_private(self.folder()?)?;
         }
-        self.open()
+        let target = self.open()?;
+        target.restrict_subfolders()?;
+        Ok(target)
     }
 
     fn folder(&self) -> Result<&Path, WrongUsage> {
@@ -98,6 +103,32 @@ impl BackupTarget {
         match &self.storage {
             TargetStorage::Folder(folder, _) => Some(folder),
             TargetStorage::S3(_) => None,
+        }
+    }
+
+    /// Makes the existing subfolders private. A new backup shares the files that are there, whatever their modes are.
+    fn restrict_subfolders(&self) -> anyhow::Result<()> {
+        let Some(root) = self.folder() else { return Ok(()) };
+        for name in [BACKUPS, FILES, HISTORY] {
+            let path = root.join(name);
+            let restricted = match File::open(&path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                opened => opened.and_then(|it| private::restrict(&it, &path, &self.progress)),
+            };
+            restricted.with_context(|| format!("can't open {}", path.display()))?;
+        }
+        Ok(())
+    }
+
+    /// Creates the subfolder of the target in which an object belongs. The library would rely on the umask, which
+    /// does not apply in a folder with a default ACL.
+    async fn create_subfolder(&self, object: &ObjectPath) -> std::io::Result<()> {
+        let Some(root) = self.folder() else { return Ok(()) };
+        let Some((name, _)) = object.as_ref().split_once('/') else { return Ok(()) };
+        match tokio::fs::DirBuilder::new().mode(0o700).create(root.join(name)).await {
+            Ok(()) => tokio::fs::File::open(root).await?.sync_all().await,
+            // The folder exists, or the write that follows reports the cause.
+            Err(_) => Ok(()),
         }
     }
 
@@ -209,6 +240,7 @@ impl BackupTarget {
     /// Stores an object. It appears whole or not at all.
     pub async fn put(&self, path: &ObjectPath, bytes: Bytes) -> anyhow::Result<()> {
         let stored = self.call(S3Call::Write, async |store, patience| {
+            self.create_subfolder(path).await?;
             // The library does not report upload progress, so scale the timeout by the size.
             let periods = 1 + bytes.len() as u64 / (30 * SLOWEST_UPLOAD);
             let patience = patience.saturating_mul(periods as u32);

@@ -14,11 +14,13 @@ use tokio::time::Instant;
 use super::exit::Outcome;
 use super::level;
 use super::readable::{self, ExportFormat};
+use super::terminal;
 use crate::client::NodeArgs;
 use crate::output::tell;
 use starling_admin::dump::Entry;
 use starling_admin::errors::WrongUsage;
 use starling_admin::pages::{MAX_KEYS, Pages};
+use starling_admin::private;
 use starling_import::csv_export::CsvRows;
 use starling_types::{Bucket, Level};
 
@@ -34,7 +36,7 @@ const MARK_EVERY: Duration = Duration::from_secs(2);
 pub(super) struct ExportArgs {
     /// The bucket
     bucket: Bucket,
-    /// The file to write; `-` or nothing: stdout
+    /// The file to write, which only its owner can read; `-` or nothing: stdout
     file: Option<PathBuf>,
     /// Only keys that begin with this
     #[arg(long, value_name = "TEXT")]
@@ -109,6 +111,7 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
                 let why = format!("{path} has a whole export already; --fresh writes it again");
                 return Err(WrongUsage(why).into());
             }
+            private::restrict(&file, path, &terminal::progress()).with_context(reading)?;
             let copy = file.try_clone().context("can't open the file twice")?;
             (Output::new(Box::new(file), Some((copy, end))), next.flatten())
         }
@@ -239,7 +242,7 @@ struct ExportFile {
 
 /// Opens a file without changing its contents.
 fn open(path: &Path, is_fresh: bool) -> anyhow::Result<ExportFile> {
-    let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+    let file = private::file_options().read(true).truncate(false).open(path)?;
     let (mut next, mut end) = (None, 0);
     if is_fresh {
         return Ok(ExportFile { file, next, end });

@@ -1,6 +1,7 @@
 //! Saves an import's progress in a small file next to the input, so that an interrupted import can resume.
 
 use std::fs;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -10,6 +11,7 @@ use tokio::time::Instant;
 use super::present::Replacing;
 use super::reading::{About, KEY_SEPARATOR};
 use super::table::backslashes::Escape;
+use starling_admin::private;
 use starling_types::Bucket;
 
 /// How often the progress is saved.
@@ -45,6 +47,13 @@ struct KeptProgress {
     modified_ms: u128,
     /// How many entries are written, counting from the first.
     done: u64,
+}
+
+impl KeptProgress {
+    fn save(&self, path: &Path) -> io::Result<()> {
+        let json = serde_json::to_vec(self)?;
+        private::file_options().truncate(true).open(path)?.write_all(&json)
+    }
 }
 
 /// An import starts over after a pause of this length, because its keys may have been deleted since.
@@ -135,7 +144,7 @@ impl Progress {
         self.kept_at = Instant::now();
         if let Some((path, kept)) = &mut self.file {
             kept.done = done.max(kept.done);
-            drop(serde_json::to_vec(kept).map(|kept| fs::write(path, kept)));
+            drop(kept.save(path));
         }
     }
 

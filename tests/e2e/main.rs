@@ -9,6 +9,7 @@ mod http;
 mod load;
 mod ports;
 mod process;
+mod shell;
 
 mod access;
 mod addresses;
@@ -48,6 +49,7 @@ mod meeting;
 mod mending;
 mod overview;
 mod parameters;
+mod private_files;
 mod proxies;
 mod releases;
 mod routes;

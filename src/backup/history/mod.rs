@@ -31,7 +31,7 @@ use super::target::BackupTarget;
 use starling_admin::errors::WrongUsage;
 use starling_types::Bucket;
 
-const HISTORY: &str = "history";
+pub(crate) const HISTORY: &str = "history";
 const HAS_BACKUPS: &str = "history/has-backups";
 
 /// Keeps buckets apart from `followers`, and from the names that file systems treat specially.

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::exit::Outcome;
 use crate::signals::StopSignals;
 use crate::terminal;
+use starling_admin::private;
 use starling_backup::contents::BackupPart;
 use starling_backup::target::TargetPlace;
 use starling_types::{Bucket, NodeId};
@@ -83,6 +84,7 @@ pub(super) enum BackupCommand {
 const EXPECTED_MEMORY_BYTES: u64 = 256 << 20;
 
 pub(super) async fn run(command: BackupCommand) -> anyhow::Result<Outcome> {
+    private::restrict_new_files();
     starling_server::return_freed_memory(EXPECTED_MEMORY_BYTES);
     match command {
         BackupCommand::Create(args) => create::run(args).await,

@@ -26,6 +26,7 @@ use super::signals::StopSignals;
 use crate::client::NodeArgs;
 use starling_admin::access::{read_flag_file, with_scheme};
 use starling_admin::errors::{WrongUsage, in_one_line};
+use starling_admin::private;
 use starling_api::cluster::ClusterView;
 use starling_types::{Bucket, Ttl};
 use starling_verify::report::Verdict;
@@ -128,9 +129,7 @@ pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<Outcome> {
         false => output::write(text::render(&report).as_bytes())?,
     }
     if let Some(path) = &args.history {
-        let written =
-            File::create(path).map_err(Into::into).and_then(|it| history.write(BufWriter::new(it)));
-        written.with_context(|| format!("can't write {}", path.display()))?;
+        write_history(&history, path).with_context(|| format!("can't write {}", path.display()))?;
     }
     if let Some(path) = &args.chart {
         output::write_file(path, draw(&history, &report)?.as_bytes())?;
@@ -145,6 +144,12 @@ pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<Outcome> {
 fn is_same_file(one: &Path, other: &Path) -> bool {
     let whole = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
     whole(one) == whole(other)
+}
+
+fn write_history(history: &History, path: &Path) -> anyhow::Result<()> {
+    let file = private::file_options().truncate(true).open(path)?;
+    private::restrict(&file, path, &crate::terminal::progress())?;
+    history.write(BufWriter::new(file))
 }
 
 fn read_history(path: &Path) -> Result<History, WrongUsage> {
