@@ -4,6 +4,7 @@ use std::fmt;
 
 use starling_api::batch::FailedOperation;
 use starling_api::codes::Code;
+use starling_types::printable::escape_line;
 
 /// The options are invalid.
 #[derive(Debug, thiserror::Error)]
@@ -56,6 +57,7 @@ impl Refused {
 impl fmt::Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { code, detail, request_id, .. } = self;
+        let detail = escape_line(detail);
         if request_id.is_empty() {
             write!(f, "{detail} ({code})")?;
         } else {

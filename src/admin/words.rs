@@ -1,5 +1,7 @@
 //! Formats durations, counts and keys for messages.
 
+use starling_types::printable::is_unprintable;
+
 /// A length of time in its largest fitting unit, rounded down.
 pub fn span(seconds: u64) -> String {
     match seconds {
@@ -18,7 +20,7 @@ pub fn counted(count: u64, one: &str, many: &str) -> String {
 /// Escapes a key for display in a terminal.
 pub fn shown(name: &[u8]) -> String {
     match std::str::from_utf8(name) {
-        Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),
+        Ok(text) if !text.contains(is_unprintable) => text.to_owned(),
         _ => name.escape_ascii().to_string(),
     }
 }

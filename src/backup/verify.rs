@@ -25,6 +25,7 @@ use starling_admin::progress::Work;
 use starling_admin::words::span;
 use starling_api::checkpoints::{Manifest, SavedFile};
 use starling_server::backup::hashes;
+use starling_types::shell;
 use starling_types::{NodeId, Ttl};
 
 /// The check of one backup, and what it has found so far.
@@ -91,7 +92,7 @@ impl Verified<'_> {
             "the history is not sound: moments after a damaged or missing file can't be restored. Put a good copy of the file \
          back. If there is none: move the damaged file out of the target, restart `starling backup follow` so that it copies \
          the bucket again, and then run `starling backup delete {} --history BUCKET --unusable`",
-            target.name
+            shell::quote(&target.name)
         );
         if let Some(most) = max_age {
             backup.plan.iter().try_for_each(|plan| check_age(name, plan, most))?;

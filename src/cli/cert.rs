@@ -15,6 +15,7 @@ use starling_admin::client::{problem, send};
 use starling_admin::errors::WrongUsage;
 use starling_tls::issue::{self, Authority, Issued, PrivateKey, Wanted};
 use starling_tls::{Kind, PUBLIC, SECRET, certificate_in, write_file};
+use starling_types::shell;
 use starling_types::{NodeId, Serial};
 
 /// The base name of the certificate authority's files.
@@ -153,11 +154,11 @@ fn make_for_client(args: &ClientCertArgs) -> anyhow::Result<Outcome> {
         Wanted { kind: Kind::Client, name: name.as_str(), addresses: &[], days: args.days };
     let (certificate, key) = args.folder.make(&wanted)?;
     tell!("to use it with commands:");
-    let authority = absolute(&args.folder.file(AUTHORITY))?;
+    let authority = shell::quote(absolute(&args.folder.file(AUTHORITY))?);
     output::write_line(&format!(
         "--ca {authority} --client-certificate {} --client-key {}",
-        absolute(&certificate)?,
-        absolute(&key)?
+        shell::quote(absolute(&certificate)?),
+        shell::quote(absolute(&key)?)
     ))?;
     Ok(Outcome::Done)
 }
@@ -193,7 +194,7 @@ impl Folder {
     fn flag(&self) -> String {
         match self.dir == Path::new("starling-certs") {
             true => String::new(),
-            false => format!(" --dir {}", self.dir.display()),
+            false => format!(" --dir {}", shell::quote(&self.dir)),
         }
     }
 

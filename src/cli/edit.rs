@@ -13,6 +13,7 @@ use super::exit::Outcome;
 use super::put::{WriteArgs, value};
 use starling_admin::client::KeyName;
 use starling_types::Lifespan;
+use starling_types::shell;
 
 /// Changes fields of a JSON value on the server, and prints the incremented numbers.
 #[derive(Args, Debug)]
@@ -137,8 +138,9 @@ pub(super) async fn run(args: EditArgs) -> anyhow::Result<Outcome> {
     let drawn: u128 = StdRng::try_from_rng(&mut SysRng)?.random();
     let key = args.idempotency_key.unwrap_or_else(|| format!("{drawn:032x}"));
     let in_doubt = format!(
-        "it may have been applied all the same: repeat it with --idempotency-key {key}. In a document bucket, it is then applied only once \
-         if the key has had fewer than 128 writes since. If the repeat fails, this edit may still count"
+        "it may have been applied all the same: repeat it with --idempotency-key {}. In a document bucket, it is then applied only once \
+         if the key has had fewer than 128 writes since. If the repeat fails, this edit may still count",
+        shell::quote(&key)
     );
     let add_edit = |mut request: Request| {
         if let Some(ttl) = args.ttl {

@@ -16,7 +16,7 @@ use super::level;
 use super::readable::{self, ExportFormat};
 use super::terminal;
 use crate::client::NodeArgs;
-use crate::output::tell;
+use crate::output::{TerminalSafe, tell};
 use starling_admin::dump::Entry;
 use starling_admin::errors::WrongUsage;
 use starling_admin::pages::{MAX_KEYS, Pages};
@@ -96,12 +96,12 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
         return Ok(Outcome::Done);
     }
     let (mut output, next) = match path {
-        None => (Output::new(Box::new(stdout()), None), None),
+        None => (Output::new(Box::new(TerminalSafe(stdout())), None), None),
         // An export to a pipe, such as `>(gzip > FILE)`, can't be resumed.
         Some(path) if path.metadata().is_ok_and(|found| !found.is_file()) => {
             let file = File::options().write(true).open(path);
             let file = file.with_context(|| format!("can't write to {}", path.display()))?;
-            (Output::new(Box::new(file), None), None)
+            (Output::new(Box::new(TerminalSafe(file)), None), None)
         }
         Some(path) => {
             let reading = || format!("can't go on with {}", path.display());

@@ -14,7 +14,7 @@ use starling_admin::pages::Pages;
 use starling_types::{Bucket, IndexName};
 
 const VALUES: &str = "\
-A VALUE is JSON, such as 123, -1.5, true or null. Any other text is a string.
+A VALUE is JSON, such as 123, -1.5, true or null. Any other text is a string. -0 is the flag, except after --.
 To find the string \"123\", keep its quotes from the shell: '\"123\"'.
 `starling import` stores the cells of a table as strings, unless it gets --number or --boolean.";
 
@@ -53,7 +53,8 @@ pub(super) fn after_help() -> String {
     format!("{VALUES}\n\n{CODES}")
 }
 
-pub(super) async fn run(args: FindArgs) -> anyhow::Result<Outcome> {
+pub(super) async fn run(mut args: FindArgs) -> anyhow::Result<Outcome> {
+    args.lines.null |= take_null_flag(&mut args.equal, std::env::args_os());
     let client = args.node.client()?;
     let equal: Vec<String> = args.equal.iter().map(|value| as_json(value)).collect();
     let equal = (!equal.is_empty()).then(|| format!("[{}]", equal.join(",")));
@@ -65,6 +66,13 @@ pub(super) async fn run(args: FindArgs) -> anyhow::Result<Outcome> {
         .with("prefix", args.prefix.as_deref())
         .with("reverse", args.reverse.then_some(OsStr::new("true")));
     INDEXES.explain(&client, args.lines.print(pages).await).await
+}
+
+/// Removes the flag `-0` from the values, where clap puts it as a negative number. After `--`, it is a value.
+fn take_null_flag(values: &mut Vec<String>, typed: impl Iterator<Item = OsString>) -> bool {
+    let literal = typed.skip_while(|word| word != "--").skip(1).count();
+    let end = values.len().saturating_sub(literal);
+    values.extract_if(..end, |value| value == "-0").count() > 0
 }
 
 /// Quotes an argument unless it is valid JSON. Valid JSON is kept verbatim, so that no number is rounded.

@@ -20,9 +20,10 @@ use crate::output::tell;
 use starling_admin::client::{KeyName, USUAL_DEADLINE, problem, send};
 use starling_api::siblings::{Sibling, Siblings};
 use starling_types::Level;
+use starling_types::printable::{escape_line, is_unprintable};
 
-/// Reads a value and writes it to stdout as it is stored. Siblings are listed with their versions,
-/// and the exit code is 3.
+/// Reads a value and writes it to stdout as it is stored. On a terminal, unprintable characters are escaped. Siblings
+/// are listed with their versions, and the exit code is 3.
 #[derive(Args, Debug)]
 pub(super) struct GetArgs {
     /// The bucket
@@ -147,7 +148,7 @@ fn render_content(sibling: &Sibling) -> anyhow::Result<String> {
     }
     let value = STANDARD.decode(sibling.value.as_deref().unwrap_or_default());
     let value = value.context("a value in the response is not base64")?;
-    let content_type = sibling.content_type.as_deref().unwrap_or("unknown");
+    let content_type = escape_line(sibling.content_type.as_deref().unwrap_or("unknown"));
     let shown = readable(&value);
     Ok(format!("  type      {content_type}\n  value     {shown}\n"))
 }
@@ -164,7 +165,7 @@ fn metadata(answer: &Answer) -> BTreeMap<&str, Cow<'_, str>> {
 /// Returns text with its continuation lines indented, or base64 if the value is not safe for a terminal.
 fn readable(value: &[u8]) -> String {
     match std::str::from_utf8(value) {
-        Ok(text) if text.chars().all(|c| !c.is_control() || matches!(c, '\n' | '\t')) => {
+        Ok(text) if text.chars().all(|c| !is_unprintable(c) || matches!(c, '\n' | '\t')) => {
             text.trim_end_matches('\n').replace('\n', "\n            ")
         }
         _ => format!("(base64) {}", STANDARD.encode(value)),

@@ -32,6 +32,7 @@ mod find;
 mod get;
 mod import;
 mod index;
+mod key_output;
 mod level;
 mod list;
 mod log;

@@ -1,7 +1,6 @@
 //! `starling list`.
 
 use std::ffi::OsString;
-use std::io::{IsTerminal, stdout};
 use std::num::NonZeroUsize;
 
 use anyhow::Context as _;
@@ -12,12 +11,14 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::exit::Outcome;
+use super::key_output::KeyOutput;
 use super::output::tell;
 use super::{level, output};
 use crate::client::NodeArgs;
+use starling_admin::errors::WrongUsage;
 use starling_admin::pages::Pages;
-use starling_admin::words::shown;
 use starling_api::keys::KeyView;
+use starling_types::printable::escape_line;
 use starling_types::{Bucket, Level};
 
 /// Lists the keys of a bucket that have values, one per line. A single group of a bucket with group_by is listed in
@@ -65,6 +66,10 @@ pub(super) struct KeyLinesArgs {
     /// Print only the number of keys
     #[arg(long, conflicts_with = "long")]
     count: bool,
+    /// End each key with NUL instead of a newline, for `xargs -0`. Without this, a key with a line break is an error,
+    /// except on a terminal
+    #[arg(long, short = '0')]
+    pub(super) null: bool,
 }
 
 pub(super) async fn run(args: ListArgs) -> anyhow::Result<Outcome> {
@@ -81,6 +86,9 @@ pub(super) async fn run(args: ListArgs) -> anyhow::Result<Outcome> {
 
 impl KeyLinesArgs {
     pub(super) async fn print(&self, mut pages: Pages) -> anyhow::Result<Outcome> {
+        if self.null && (self.json || self.count) {
+            return Err(WrongUsage("-0 can't be used with --json or --count".into()).into());
+        }
         let mut left = self.limit.map_or(usize::MAX, NonZeroUsize::get);
         if self.count {
             let count = add_up(pages, left).await?;
@@ -91,16 +99,17 @@ impl KeyLinesArgs {
             }
             return Ok(Outcome::Done);
         }
+        let form = KeyOutput::new(self.null);
         while left > 0
             && let Some(page) = pages.next(left).await?
         {
             if let Some(hint) = &page.hint {
-                tell!("starling: {hint}");
+                tell!("starling: {}", escape_line(hint));
             }
             left -= page.keys.len().min(left);
             let mut lines = Vec::new();
             for key in &page.keys {
-                self.write_line(&mut lines, key)?;
+                self.write_line(&mut lines, key, form)?;
             }
             // Stop if the pipe was closed, as by `| head`.
             if !output::write_on(&lines)? {
@@ -110,22 +119,23 @@ impl KeyLinesArgs {
         Ok(Outcome::Done)
     }
 
-    fn write_line(&self, lines: &mut Vec<u8>, key: &KeyView) -> anyhow::Result<()> {
+    fn write_line(
+        &self,
+        lines: &mut Vec<u8>,
+        key: &KeyView,
+        form: KeyOutput,
+    ) -> anyhow::Result<()> {
         if self.json {
             serde_json::to_writer(&mut *lines, &KeyLine::try_from(key)?)?;
+            lines.push(b'\n');
         } else {
             if self.long {
                 let size = key.bytes.map(|bytes| bytes.to_string());
                 let size = size.unwrap_or_else(|| format!("{} siblings", key.siblings));
                 lines.extend_from_slice(format!("{}  {size:>12}  ", key.modified).as_bytes());
             }
-            let name = name_of(key)?;
-            match stdout().is_terminal() {
-                true => lines.extend_from_slice(shown(&name).as_bytes()),
-                false => lines.extend_from_slice(&name),
-            }
+            lines.extend(form.record(&name_of(key)?)?);
         }
-        lines.push(b'\n');
         Ok(())
     }
 }
@@ -137,7 +147,7 @@ async fn add_up(mut pages: Pages, most: usize) -> anyhow::Result<usize> {
         && let Some(page) = pages.count_next(most - count).await?
     {
         if let Some(hint) = &page.hint {
-            tell!("starling: {hint}");
+            tell!("starling: {}", escape_line(hint));
         }
         count += page.count as usize;
     }
@@ -189,7 +199,8 @@ pub(super) fn name_of(key: &KeyView) -> anyhow::Result<Vec<u8>> {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::{KeyLine, KeyView, shown};
+    use super::{KeyLine, KeyView};
+    use starling_admin::words::shown;
 
     #[test]
     fn only_deleted_siblings_have_a_value_that_is_null() {

@@ -1,7 +1,9 @@
 //! Output to stdout and files, and messages to stderr.
+//!
+//! Messages and lines of text are always escaped. Data, such as a value or JSON, is escaped only for a terminal.
 
 use std::fmt::Arguments;
-use std::io::{ErrorKind, IsTerminal, Write};
+use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -10,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use starling_admin::client::read;
+use starling_types::printable::escape_lines;
 
 /// Writes a line to stderr. Unlike `eprintln!`, it does not panic if stderr is closed.
 macro_rules! tell {
@@ -19,30 +22,56 @@ pub(crate) use tell;
 
 /// The implementation of `tell!`.
 pub(crate) fn write_note(text: Arguments<'_>) {
-    drop(std::io::stderr().lock().write_all(format!("{text}\n").as_bytes()));
+    let line = escape_lines(format!("{text}\n"));
+    drop(io::stderr().lock().write_all(line.as_bytes()));
+}
+
+/// A writer that escapes the bytes if they go to a terminal. Each write must have whole characters.
+pub(super) struct TerminalSafe<W>(pub W);
+
+impl<W: Write + IsTerminal> Write for TerminalSafe<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if !self.0.is_terminal() {
+            return self.0.write(bytes);
+        }
+        self.0.write_all(escape_lines(bytes).as_bytes())?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
 }
 
 /// Writes to stdout. A closed pipe (`| head`) is not an error.
-pub(super) fn write(bytes: &[u8]) -> std::io::Result<()> {
+pub(super) fn write(bytes: &[u8]) -> io::Result<()> {
     write_on(bytes).map(drop)
 }
 
 /// Writes to stdout. Returns false if the pipe is closed.
-pub(super) fn write_on(bytes: &[u8]) -> std::io::Result<bool> {
-    let mut stdout = std::io::stdout().lock();
+pub(super) fn write_on(bytes: &[u8]) -> io::Result<bool> {
+    write_until_closed(TerminalSafe(io::stdout().lock()), bytes)
+}
+
+/// Like [`write_on`], for a page with colours or other escape sequences. The caller has escaped users' text in it.
+pub(super) fn write_styled(page: &str) -> io::Result<bool> {
+    write_until_closed(io::stdout().lock(), page.as_bytes())
+}
+
+fn write_until_closed(mut stdout: impl Write, bytes: &[u8]) -> io::Result<bool> {
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
         other => other.map(|()| true),
     }
 }
 
-pub(super) fn write_line(line: &str) -> std::io::Result<()> {
-    write(format!("{line}\n").as_bytes())
+pub(super) fn write_line(line: &str) -> io::Result<()> {
+    write(escape_lines(format!("{line}\n")).as_bytes())
 }
 
 /// Writes a JSON value, indented.
-pub(super) fn write_json(value: &Value) -> std::io::Result<()> {
-    write_line(&format!("{value:#}"))
+pub(super) fn write_json(value: &Value) -> io::Result<()> {
+    write(format!("{value:#}\n").as_bytes())
 }
 
 /// Writes a JSON object whose last field is a list that may not fit in memory.
@@ -97,7 +126,7 @@ pub(super) fn write_file(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
 
 /// Whether to use colours: stdout is a terminal, and `NO_COLOR` is not set (no-color.org).
 pub(super) fn has_colours() -> bool {
-    std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty())
+    io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty())
 }
 
 /// Overwrites the screen line by line, to avoid flicker.

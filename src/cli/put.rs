@@ -19,6 +19,7 @@ use starling_admin::errors::NotUnique;
 use starling_admin::errors::doubted;
 use starling_api::edits::Edited;
 use starling_api::problem::Problem;
+use starling_types::printable::escape_line;
 use starling_types::{Level, Lifespan};
 
 /// Writes a value.
@@ -166,7 +167,7 @@ impl WriteArgs {
         }
         let edited: Option<Edited> = serde_json::from_slice(&answer.body).ok();
         if let Some(hint) = edited.as_ref().and_then(|edited| edited.hint.as_ref()) {
-            tell!("starling: {hint}");
+            tell!("starling: {}", escape_line(hint));
         }
         if self.json {
             let mut described = describe(&answer);
@@ -174,7 +175,7 @@ impl WriteArgs {
             output::write_json(&described)?;
         } else {
             for (path, number) in edited.into_iter().flat_map(|edited| edited.counters) {
-                output::write_line(&format!("{path}={number}"))?;
+                output::write_line(&format!("{}={number}", escape_line(&path)))?;
             }
         }
         Ok(Outcome::Done)

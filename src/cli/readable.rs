@@ -8,6 +8,7 @@ use clap::ValueEnum;
 use indicatif::{HumanCount, ProgressBar};
 use serde::de::IgnoredAny;
 
+use crate::output::TerminalSafe;
 use starling_admin::dump::Entry;
 use starling_admin::errors::WrongUsage;
 use starling_admin::pages::{MAX_KEYS, Pages};
@@ -32,12 +33,12 @@ pub(super) async fn export(
     (path, may_overwrite): (Option<&Path>, bool),
     bar: &ProgressBar,
 ) -> anyhow::Result<u64> {
-    let Some(path) = path else { return write_all(pages, rows, stdout(), bar).await };
+    let Some(path) = path else { return write_all(pages, rows, TerminalSafe(stdout()), bar).await };
     let failed = || format!("can't write to {}", path.display());
     match path.metadata() {
         Ok(found) if !found.is_file() => {
             let pipe = std::fs::File::options().write(true).open(path).with_context(failed)?;
-            return write_all(pages, rows, pipe, bar).await;
+            return write_all(pages, rows, TerminalSafe(pipe), bar).await;
         }
         Ok(found) if found.len() > 0 && !may_overwrite => {
             let why = format!("{} exists; --fresh overwrites it", path.display());

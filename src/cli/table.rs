@@ -1,5 +1,7 @@
 //! Text tables with aligned columns, two spaces apart.
 
+use starling_types::printable::escape_line;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Align {
     Left,
@@ -12,7 +14,7 @@ pub(super) struct Table {
     rows: Vec<Vec<Cell>>,
 }
 
-/// One cell: its text, and an ANSI colour where the terminal shows them.
+/// One cell: its escaped text, and an ANSI colour where the terminal shows them.
 #[derive(Clone, Debug)]
 pub(super) struct Cell {
     text: String,
@@ -21,14 +23,14 @@ pub(super) struct Cell {
 
 impl<T: Into<String>> From<T> for Cell {
     fn from(text: T) -> Self {
-        Self { text: text.into(), colour: None }
+        Self::coloured(text, None)
     }
 }
 
 impl Cell {
     /// A cell in an ANSI colour (31 red, 32 green, 33 yellow), or plain.
     pub(super) fn coloured(text: impl Into<String>, colour: Option<u8>) -> Self {
-        Self { text: text.into(), colour }
+        Self { text: escape_line(&text.into()), colour }
     }
 }
 

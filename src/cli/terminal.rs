@@ -7,6 +7,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use crate::output::tell;
 use starling_admin::progress::{Meter, Observer, Progress, Work};
+use starling_types::printable::escape_line;
 
 /// Has all bars, so that no note is written into one.
 #[derive(Debug, Default)]
@@ -59,6 +60,6 @@ impl Meter for Bar {
     }
 
     fn describe(&self, state: String) {
-        self.0.set_message(state);
+        self.0.set_message(escape_line(&state));
     }
 }

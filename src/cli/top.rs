@@ -16,6 +16,7 @@ use super::table::{Align, Cell, Table};
 use crate::client::NodeArgs;
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView};
 use starling_api::top::{ManySiblingsView, RatesView, TokenRatesView, TopView};
+use starling_types::printable::escape_lines;
 
 const ASK_EVERY: Duration = Duration::from_secs(2);
 
@@ -108,7 +109,7 @@ pub(super) async fn run(args: TopArgs) -> anyhow::Result<Outcome> {
     let mut signals = StopSignals::catch()?;
     let page = |ClusterTop { top, missing }| format!("{}\n{}\n", render(&top), missing.join("\n"));
     let mut text = page(ClusterTop { top, missing });
-    while output::write_on(output::redrawn(&text).as_bytes())? {
+    while output::write_styled(&output::redrawn(&escape_lines(&text)))? {
         let next = async {
             sleep(ASK_EVERY).await;
             gather(&args).await

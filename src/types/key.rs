@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::names::Bucket;
 
+use crate::printable::is_unprintable;
+
 /// The longest key, in bytes.
 pub const MAX_KEY_BYTES: usize = 2_048;
 
@@ -73,12 +75,12 @@ impl fmt::Debug for Key {
     }
 }
 
-/// Prints a key as one word that is also safe in a JSON string. Spaces, control characters, quotes, backslashes, `%`
+/// Prints a key as one word that is also safe in a JSON string. Spaces, unprintable characters, quotes, backslashes, `%`
 /// and invalid UTF-8 are percent-encoded, as in a URL.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let is_special =
-            |c: char| c.is_control() || c.is_whitespace() || matches!(c, '%' | '"' | '\\');
+            |c: char| is_unprintable(c) || c.is_whitespace() || matches!(c, '%' | '"' | '\\');
         for chunk in self.0.utf8_chunks() {
             let mut rest = chunk.valid();
             while let Some((at, special)) = rest.match_indices(is_special).next() {

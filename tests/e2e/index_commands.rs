@@ -374,7 +374,7 @@ async fn a_prefix_is_declared_shown_restored_and_removed() {
     // The verdict comes from the nodes' periodic reports.
     eventually("the advice has the prefix", Duration::from_secs(60), || async {
         let verdict = cluster.ask(0, Request::get("/v1/cluster")).await.text();
-        verdict.contains("shop by-mail '/mail' --prefix='user/' --unique")
+        verdict.contains("shop by-mail /mail --prefix=user/ --unique")
     })
     .await;
 }

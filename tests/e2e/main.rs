@@ -69,6 +69,7 @@ mod tokens;
 mod top;
 mod touch;
 mod tracing;
+mod users_text;
 mod verify;
 mod watch_command;
 mod whole_cluster;

@@ -254,7 +254,7 @@ async fn an_import_does_not_continue_with_other_types() {
     let import = ["import", "b", path.to_str().expect("UTF-8"), "--key", "id", "--jobs", "1"];
     for (code, flags, text) in [
         (1, &["--number", "n"][..], "not-unique"),
-        (2, &[], r#"had --number "n""#),
+        (2, &[], "had --number n:"),
         (1, &["--number", "n"], "continuing after"),
         (1, &["--fresh"], "not-unique"),
     ] {

@@ -9,6 +9,7 @@ use crate::history::timeline::Timeline;
 use crate::target::BackupTarget;
 use starling_admin::note;
 use starling_types::Bucket;
+use starling_types::shell;
 
 /// The latest complete backup of a cluster.
 pub(super) struct LatestBackup {
@@ -33,7 +34,9 @@ impl LatestBackup {
         match backup {
             Some(Self { name, .. }) => format!(
                 "to restore the buckets without a newer history, run this against the same nodes, and then \
-                 again without --dry-run: starling backup restore {target} {name} --without-history --dry-run"
+                 again without --dry-run: starling backup restore {} {} --without-history --dry-run",
+                shell::quote(target),
+                shell::quote(name)
             ),
             None => format!(
                 "buckets without a history are not restored, and {target} has no complete backup of their cluster"

@@ -42,6 +42,7 @@ use starling_admin::sites::before_bulk_writes;
 use starling_admin::words::{counted, span};
 use starling_import::{Cluster, Yielding};
 use starling_types::Bucket;
+use starling_types::shell;
 
 /// The window and the manner of an undo. The flags of `starling backup undo` describe the fields.
 #[derive(Clone, Debug)]
@@ -188,7 +189,8 @@ impl UndoOptions {
             (&self.bucket, &moments.timeline.history.target.name, &moments.from);
         let present = client.bucket_view(bucket).await?;
         let restore = format!(
-            "starling backup restore {target} --bucket {bucket} --at {} --only-missing",
+            "starling backup restore {} --bucket {bucket} --at {} --only-missing",
+            shell::quote(target),
             shown_time(from.mark.ended_ms)
         );
         ensure!(

@@ -3,6 +3,8 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
+use starling_types::shell;
+
 /// Repeats a command line with other times, and with `--yes`.
 pub fn confirming(mut typed: impl Iterator<Item = OsString>, from: &str, to: &str) -> String {
     let (mut words, mut rest) = (Vec::new(), Vec::new());
@@ -19,17 +21,7 @@ pub fn confirming(mut typed: impl Iterator<Item = OsString>, from: &str, to: &st
         }
     }
     words.extend(["--from", from, "--to", to, "--yes"].map(OsString::from));
-    words.iter().chain(&rest).map(quoted).collect::<Vec<_>>().join(" ")
-}
-
-/// Quotes a word for a shell.
-fn quoted(word: &OsString) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:+=,@".contains(&byte);
-    match word.to_str() {
-        Some(text) if !text.is_empty() && text.bytes().all(is_plain) => text.to_owned(),
-        Some(text) => format!("'{}'", text.replace('\'', r"'\''")),
-        None => format!("$'{}'", word.as_bytes().escape_ascii()),
-    }
+    words.iter().chain(&rest).map(shell::quote).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]
@@ -52,7 +44,7 @@ mod tests {
             "b",
         ];
         let expected =
-            r"undo 'my $backups' --prefix --to --field '/it'\''s' --from A --to B --yes -- b";
+            r#"undo 'my $backups' --prefix --to --field "/it's" --from A --to B --yes -- b"#;
         assert_eq!(confirming(typed.map(OsString::from).into_iter(), "A", "B"), expected);
     }
 }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::{PartArgs, TargetArgs};
 use crate::exit::Outcome;
+use crate::key_output::KeyOutput;
 use crate::output;
 use crate::table::{Align, Table};
 use starling_backup::naming::{introduce, rfc3339, state};
@@ -26,6 +27,10 @@ pub(crate) struct ShowBackupArgs {
     /// Print the keys of the bucket, one on each line
     #[arg(long, requires = "bucket", conflicts_with = "json")]
     keys: bool,
+    /// End each key with NUL instead of a newline, for `xargs -0`. Without this, a key with a line break is an error,
+    /// except on a terminal
+    #[arg(long, short = '0', requires = "keys")]
+    null: bool,
     /// Write the result as JSON
     #[arg(long)]
     json: bool,
@@ -34,8 +39,8 @@ pub(crate) struct ShowBackupArgs {
 pub(super) async fn run(args: ShowBackupArgs) -> anyhow::Result<Outcome> {
     let target = args.target.place().open()?;
     let backup = target.choose(args.backup.as_deref()).await?;
-    let found =
-        move |key: &Key| Ok(!args.keys || output::write_on(&[key.as_bytes(), b"\n"].concat())?);
+    let form = KeyOutput::new(args.null);
+    let found = move |key: &Key| Ok(!args.keys || output::write_on(&form.record(key.as_bytes())?)?);
     let (plan, buckets) = count_keys(&target, &backup, &args.part.into(), found).await?;
     if args.json {
         output::write_json(&json!({

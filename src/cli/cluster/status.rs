@@ -14,6 +14,7 @@ use starling_admin::words::span;
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView, RingView, TransitionView};
 use starling_api::status::CopiesView;
 use starling_api::verdict::Severity;
+use starling_types::printable::escape_lines;
 use starling_types::{DROPS_SINCE, NodeId};
 
 /// Shows the cluster as one of its nodes sees it.
@@ -53,7 +54,7 @@ pub(crate) async fn run(args: StatusArgs) -> anyhow::Result<Outcome> {
         answer
     } else {
         let page = Page::fetch(&client).await?;
-        output::write(page.text.as_bytes())?;
+        output::write_styled(&page.text)?;
         page.answer
     };
     if !args.check {
@@ -81,6 +82,7 @@ fn advise(answer: &mut Value, cluster: &ClusterView) {
 pub(super) struct Page {
     /// Whether data is safe, and what to do. For nodes of release 0.1.0, which give no verdict: how many nodes are up.
     pub(super) sentence: String,
+    /// The whole page, with colours. Users' text in it is escaped.
     pub(super) text: String,
     /// The node's response, with advice.
     pub(super) answer: Value,
@@ -105,10 +107,13 @@ impl Page {
         let mut text = verdict_view
             .map_or_else(String::new, |verdict_view| verdict::describe(verdict_view, colours));
         text += &render(&cluster, ring.as_ref(), colours);
-        text += &cluster.upgrade.as_ref().map_or_else(String::new, upgrade::describe);
-        waiting::advice(&cluster).iter().for_each(|line| text += &format!("{line}\n"));
-        text += &properties(&cluster);
-        text += &exact_groups::describe_all(client).await;
+        let mut notes = cluster.upgrade.as_ref().map_or_else(String::new, upgrade::describe);
+        for line in waiting::advice(&cluster) {
+            notes += &format!("{line}\n");
+        }
+        notes += &properties(&cluster);
+        notes += &exact_groups::describe_all(client).await;
+        text += &escape_lines(notes);
         let summed = || summary(&cluster, ring.as_ref()).trim_end().to_owned();
         let sentence =
             verdict_view.map_or_else(summed, |verdict_view| verdict_view.sentence.clone());
@@ -118,7 +123,7 @@ impl Page {
     /// The page while the node does not answer.
     pub(super) fn unknown(error: &anyhow::Error) -> Self {
         let sentence = format!("Not known: {error:#}");
-        let text = format!("{sentence}\n");
+        let text = escape_lines(format!("{sentence}\n"));
         Self { answer: json!({"error": sentence}), sentence, text }
     }
 }

@@ -3,12 +3,16 @@
 use crate::exit::Outcome;
 use crate::output;
 use crate::table::{Align, Cell, Table};
-use starling_admin::client::Client;
+use starling_admin::client::{Client, read};
 use starling_api::tasks::{TaskState, TasksView};
 
 pub(super) async fn show(client: &Client, as_json: bool) -> anyhow::Result<Outcome> {
     let answer = client.get_json("/v1/tasks").await?;
-    output::show(&answer, as_json, |tasks| render(tasks, output::has_colours()))?;
+    if as_json {
+        output::write_json(&answer)?;
+    } else {
+        output::write_styled(&render(&read(&answer)?, output::has_colours()))?;
+    }
     Ok(Outcome::Done)
 }
 

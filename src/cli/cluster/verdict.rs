@@ -1,26 +1,23 @@
 //! Formats a node's verdict on its cluster.
 
-use std::fmt::Write as _;
-
 use starling_api::verdict::{Severity, VerdictView};
+use starling_types::printable::escape_line;
 
 /// Formats the verdict's sentence, facts, advice and other findings.
 pub(super) fn describe(verdict: &VerdictView, colours: bool) -> String {
-    let mut text = in_colour(verdict, colours) + "\n";
-    let mut add = |line: std::fmt::Arguments<'_>| {
-        text.write_fmt(line).expect("writing to a String can't fail");
-    };
+    let mut lines = Vec::new();
     if verdict.severity != Severity::Ok {
-        add(format_args!("  {}\n", verdict.why));
+        lines.push(format!("  {}", verdict.why));
     }
     for advice in &verdict.advice {
         let command = advice.command.as_ref().map_or_else(String::new, |c| format!(" `{c}`"));
-        add(format_args!("  {}: {}{command}\n", advice.label, advice.text));
+        lines.push(format!("  {}: {}{command}", advice.label, advice.text));
     }
     for other in &verdict.also {
-        add(format_args!("Also: {other}\n"));
+        lines.push(format!("Also: {other}"));
     }
-    text + "\n"
+    let details: String = lines.iter().map(|line| escape_line(line) + "\n").collect();
+    format!("{}\n{details}\n", in_colour(verdict, colours))
 }
 
 fn in_colour(verdict: &VerdictView, colours: bool) -> String {
@@ -31,10 +28,8 @@ fn in_colour(verdict: &VerdictView, colours: bool) -> String {
         Severity::Bad => 31,
         Severity::Unknown => 0,
     };
-    match colours {
-        true => format!("\x1b[1;{colour}m{}\x1b[0m", verdict.sentence),
-        false => verdict.sentence.clone(),
-    }
+    let sentence = escape_line(&verdict.sentence);
+    if colours { format!("\x1b[1;{colour}m{sentence}\x1b[0m") } else { sentence }
 }
 
 #[cfg(test)]

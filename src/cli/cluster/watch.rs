@@ -11,6 +11,7 @@ use crate::exit::Outcome;
 use crate::output;
 use crate::signals::StopSignals;
 use starling_admin::client::Client;
+use starling_types::printable::escape_line;
 
 /// How often the node is asked.
 const ASK_EVERY: Duration = Duration::from_secs(2);
@@ -26,11 +27,11 @@ pub(super) async fn run(client: &Client, as_json: bool) -> anyhow::Result<Outcom
     loop {
         let text = match (is_redrawn, shown.as_ref() != Some(&page.sentence)) {
             (true, _) => output::redrawn(&page.text),
-            (false, true) if as_json => format!("{}\n", page.answer),
-            (false, true) => format!("{}\n", page.sentence),
+            (false, true) if as_json => escape_line(&page.answer.to_string()) + "\n",
+            (false, true) => escape_line(&page.sentence) + "\n",
             (false, false) => String::new(),
         };
-        if !output::write_on(text.as_bytes())? {
+        if !output::write_styled(&text)? {
             return Ok(Outcome::Done);
         }
         shown = Some(page.sentence);

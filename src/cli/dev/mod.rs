@@ -28,6 +28,7 @@ use crate::site;
 use starling_admin::access::Access;
 use starling_admin::client::Client;
 use starling_types::SiteName;
+use starling_types::shell;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a running cluster looks for added nodes.
@@ -153,6 +154,6 @@ fn report(ended: &EndedProcess, folder: &Folder) {
         "starling: {} has ended ({}); start it again with: starling server --config {}",
         ended.node,
         ended.status,
-        settings.display()
+        shell::quote(settings)
     );
 }

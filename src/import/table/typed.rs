@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use super::numbers::{Amount, DecimalMark};
 use super::{Header, Rows, is_similar, short, without_column};
 use starling_admin::errors::WrongUsage;
+use starling_types::shell;
 
 /// The words for booleans, in lower case. Spreadsheets save them in the language of their user.
 const TRUE: &str =
@@ -26,8 +27,8 @@ pub struct ColumnTypes<'a> {
 impl ColumnTypes<'_> {
     /// The options as flags, in a fixed order. Empty if there are none.
     pub(crate) fn flags(self) -> String {
-        let numbers = self.numbers.iter().map(|name| format!("--number {name:?}"));
-        let booleans = self.booleans.iter().map(|name| format!("--boolean {name:?}"));
+        let numbers = self.numbers.iter().map(|name| format!("--number {}", shell::quote(name)));
+        let booleans = self.booleans.iter().map(|name| format!("--boolean {}", shell::quote(name)));
         let mark = self.decimal_mark.map(|mark| format!("--decimal-mark {mark:?}").to_lowercase());
         Vec::from_iter(BTreeSet::from_iter(numbers.chain(booleans).chain(mark))).join(" ")
     }

@@ -15,6 +15,7 @@ use crate::view::rfc3339;
 use starling_protocol::causality::{Liveness, Record, Resolve, Shown, Version};
 use starling_storage::schema::{parse_hint_key, parse_record_key};
 use starling_storage::{FilePart, Space};
+use starling_types::shell;
 use starling_types::{Bucket, Key, Order};
 
 /// Tells `starling import` that the file is complete.
@@ -88,7 +89,7 @@ impl Replica {
             tracing::error!(
                 "a bucket was set up with --accept-loss while this node had keys of it. `starling import NEW-BUCKET {}` \
                  puts them into a bucket of their own. Then delete the file",
-                self.runtime.settings.data_dir.join(name).display()
+                shell::quote(self.runtime.settings.data_dir.join(name))
             );
         }
     }

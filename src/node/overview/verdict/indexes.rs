@@ -4,6 +4,7 @@ use super::words::list;
 use super::{Facts, Finding, UnreadyIndex};
 use crate::view::Severity;
 use starling_protocol::index::BuildState;
+use starling_types::shell;
 
 /// Reports a failed unique index. Omits the conflicting keys, because every authenticated caller can read the verdict.
 pub fn failed(facts: &Facts) -> Option<Finding> {
@@ -12,7 +13,7 @@ pub fn failed(facts: &Facts) -> Option<Finding> {
     let name = &index.name;
     let act = format!("Unique index {name} of bucket {bucket} has failed: remove the duplicates.");
     let why = "Two keys had the same values when it was built. It enforces nothing, and can't be queried.";
-    let quoted = |text: &str| format!("'{}' ", text.replace('\'', r"'\''"));
+    let quoted = |text: &str| shell::quote(text) + " ";
     let mut arguments: String = index.definition.pointers().iter().map(|it| quoted(it)).collect();
     if !index.definition.prefix().is_empty() {
         arguments += &format!("--prefix={}", quoted(index.definition.prefix()));
