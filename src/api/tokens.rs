@@ -12,7 +12,8 @@ use starling_types::{BucketPattern, CallerName, Rights};
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "NewToken")]
 pub struct TokenRequest {
-    /// The token's name. Two valid tokens can share a name, which allows rotation.
+    /// The token's name. Two valid tokens can share a name, which allows rotation. A new token inherits the limits,
+    /// the prefix and the isolation of its name.
     pub name: CallerName,
     /// The token's rights. `admin` allows everything, in all buckets.
     pub rights: Rights,
@@ -30,10 +31,11 @@ pub struct TokenRequest {
     /// Limits for all tokens of this name. Omitted limits are unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<LimitsPatch>,
-    /// Restricts the rights to keys with this prefix. A prefix also sets `isolated`.
+    /// Restricts the rights to keys with this prefix, which has to end with a separator: an ASCII character that is not
+    /// a letter or a digit. A prefix also sets `isolated`. Absent or null: the prefix of the tokens with this name, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
-    /// Hides the names and figures of other buckets from it.
+    /// Hides the names and figures of other buckets from it. Always true if a token with this name is isolated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub isolated: bool,
 }

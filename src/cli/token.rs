@@ -10,7 +10,10 @@ use super::output;
 use super::table::{Align, Cell, Table};
 use crate::client::NodeArgs;
 use crate::output::tell;
-use starling_admin::client::{MAYBE_DONE, json as json_of, problem, read, send, send_write};
+use starling_admin::client::{
+    Client, MAYBE_DONE, json as json_of, problem, read, send, send_write,
+};
+use starling_admin::errors::WrongUsage;
 use starling_admin::features::{ISOLATION, LIMITS, SITES};
 use starling_admin::limits::{self, LimitArg};
 use starling_api::tokens::{MadeToken, TokenPatch, TokenRequest, TokenView, TokensView};
@@ -36,10 +39,11 @@ pub(super) enum TokenCommand {
 /// with admin: the first is in the file admin-token in each node's data directory.
 #[derive(Args, Debug)]
 pub(super) struct CreateArgs {
-    /// The token's name. To renew a token, use its name again
+    /// The token's name. To renew a token, use its name again. The renewal keeps the limits, the prefix and the isolation
     name: CallerName,
-    /// The token's rights: read, write, replicate (for another site), admin (everything)
-    #[arg(long, value_name = "RIGHT,...", value_delimiter = ',', default_value = "read")]
+    /// The token's rights: read, write, replicate (for another site), admin (everything) [default: read, unless it
+    /// renews a token without that right]
+    #[arg(long, value_name = "RIGHT,...", value_delimiter = ',')]
     rights: Vec<Right>,
     /// The buckets in which the rights apply: names, prefixes (logs-*), or * for all
     #[arg(long, value_name = "BUCKET,...", value_delimiter = ',')]
@@ -50,7 +54,7 @@ pub(super) struct CreateArgs {
     /// The name in a client certificate that can be used instead of the token
     #[arg(long, value_name = "NAME")]
     certificate: Option<CallerName>,
-    /// Allow only keys that begin with this text. Implies --isolated
+    /// Allow only keys that begin with this text, which ends with a separator such as / or :. Implies --isolated
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     prefix: Option<String>,
     /// Hide the names and figures of other buckets, and the status of the cluster
@@ -125,10 +129,13 @@ async fn create(args: CreateArgs) -> anyhow::Result<()> {
         json,
         node,
     } = args;
+    let client = node.client()?;
+    let rights =
+        if rights.is_empty() { vec![default_right(&client, &name).await?] } else { rights };
     let is_for_site = rights.contains(&Right::Replicate);
     let rights = Rights::try_from(rights.into_iter().collect::<std::collections::BTreeSet<_>>())?;
     let buckets = (!buckets.is_empty()).then_some(buckets);
-    let (client, limits) = (node.client()?, limits::patch(&limit));
+    let limits = limits::patch(&limit);
     let request =
         TokenRequest { name, rights, buckets, expires, certificate, limits, prefix, isolated };
     let answer = match client.post_json("/v1/tokens", &request).await {
@@ -155,6 +162,21 @@ async fn create(args: CreateArgs) -> anyhow::Result<()> {
         token.buckets.join(", ")
     );
     Ok(())
+}
+
+/// Returns `read`, unless that would give a renewal a right that the renewed token lacks.
+async fn default_right(client: &Client, name: &CallerName) -> anyhow::Result<Right> {
+    let TokensView { tokens } = client.get("/v1/tokens").await?;
+    let allows_reads = |right: &String| right == Right::Read.name() || right == Right::Admin.name();
+    for token in tokens.iter().filter(|token| token.name == name.as_str()) {
+        if !token.rights.iter().any(allows_reads) {
+            let rights = token.rights.join(",");
+            bail!(WrongUsage(format!(
+                "the token {name} can't read, but its renewal would by default; add --rights {rights}"
+            )));
+        }
+    }
+    Ok(Right::Read)
 }
 
 /// The tokens with this id or name: at least one.

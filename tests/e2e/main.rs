@@ -52,6 +52,7 @@ mod parameters;
 mod private_files;
 mod proxies;
 mod releases;
+mod renewals;
 mod routes;
 mod sales;
 mod secured;

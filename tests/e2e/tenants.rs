@@ -432,10 +432,10 @@ async fn a_request_that_neither_sends_nor_gets_a_value_costs_no_bytes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hint_is_free_and_reveals_nothing_outside_the_prefix() {
     let node = SharedNode::start().await;
-    let (token, _) = node.token(json!({"prefix": "1", "limits": {"bytes_per_second": 1}})).await;
+    let (token, _) = node.token(json!({"prefix": "1.", "limits": {"bytes_per_second": 1}})).await;
     let indexes = json!({"t": {"fields": ["/t"]}, "case": {"fields": ["/T"]}});
     node.rule("PATCH", "/v1/buckets/own", json!({"indexes": indexes})).await;
-    let hints = async |token: &str, number: u8| {
+    let hints = async |token: &str, number: f64| {
         let mut found = Vec::new();
         for query in [format!("t?equal=%5B{number}%5D"), "case".into()] {
             let page = node.get(token, &format!("/v1/index/own/{query}")).await.expect(200).json();
@@ -443,12 +443,12 @@ async fn a_hint_is_free_and_reveals_nothing_outside_the_prefix() {
         }
         found
     };
-    node.ask(&node.admin, puts(false, "own", &["20"])).await.expect(200);
-    assert_eq!(hints(&node.admin, 20).await, [true, true]);
-    assert_eq!(hints(&token, 20).await, [false, false]);
-    node.ask(&node.admin, puts(false, "own", &["10"])).await.expect(200);
-    assert_eq!(hints(&token, 10).await, [true, true]);
-    assert_eq!(hints(&token, 20).await, [false, true]);
+    node.ask(&node.admin, puts(false, "own", &["2.5"])).await.expect(200);
+    assert_eq!(hints(&node.admin, 2.5).await, [true, true]);
+    assert_eq!(hints(&token, 2.5).await, [false, false]);
+    node.ask(&node.admin, puts(false, "own", &["1.5"])).await.expect(200);
+    assert_eq!(hints(&token, 1.5).await, [true, true]);
+    assert_eq!(hints(&token, 2.5).await, [false, true]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -376,7 +376,7 @@ pub static ABOUT: [About; 67] = [
         "Conflict with an existing token",
         [
             "Two tokens have the name already, a token with another name has the certificate, the token is the last one \
-             with admin, or there are too many.",
+             with admin, a token with admin would renew an isolated one, or there are too many.",
             "Read the detail, then choose another name, or revoke or make another token first.",
         ],
     ),

@@ -4,6 +4,7 @@
 //! node.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -112,6 +113,11 @@ pub enum TokenError {
          choose another name, or revoke a token"
     )]
     NameTaken(CallerName),
+    /// A renewal would lose the isolation of the token that it renews.
+    #[error(
+        "the token {0} is isolated, so its renewal can't have admin; choose another name, or revoke {0} first"
+    )]
+    RenewedAsAdmin(CallerName),
     /// Another token has the certificate.
     #[error("the certificate {0} belongs to another token already; revoke that one first")]
     CertificateTaken(CallerName),
@@ -145,6 +151,12 @@ pub enum GrantError {
     /// variable.
     #[error("a prefix has 1 to {} bytes; leave it out to allow all keys", Grant::MAX_PREFIX_BYTES)]
     Prefix,
+    /// The prefix would also match longer names.
+    #[error(
+        "end the prefix with a separator such as / or :, because \"ada\" would also allow \"adam/1\"; \
+         a renewal without a prefix keeps the one it has"
+    )]
+    PrefixWithoutSeparator,
     /// Stored bytes can't be attributed to a token, because records don't name their writer.
     #[error("only a bucket can have the limit stored_bytes; set it on the token's buckets")]
     Quota,
@@ -182,7 +194,12 @@ impl Grant {
         if prefix.as_ref().is_some_and(|it| !(1..=Self::MAX_PREFIX_BYTES).contains(&it.len())) {
             return Err(GrantError::Prefix);
         }
-        (self.tenancy.prefix, self.tenancy.is_isolated) = (prefix, true);
+        let is_separator = |last: char| last.is_ascii() && !last.is_ascii_alphanumeric();
+        if prefix.as_ref().is_some_and(|it| !it.ends_with(is_separator)) {
+            return Err(GrantError::PrefixWithoutSeparator);
+        }
+        self.tenancy.prefix = prefix;
+        self.tenancy.is_isolated = true;
         Ok(self)
     }
 
@@ -338,20 +355,42 @@ impl Tokens {
         found.map(|(id, entry)| AdminToken { id, hash: entry.hash })
     }
 
+    /// Gives a new token the limits and the isolation of the tokens with its name, and their prefix unless it has one.
+    /// Expired tokens count too, because a renewal may come late.
+    fn inherit(&self, entry: &mut TokenEntry) -> Result<(), TokenError> {
+        let Holder::Named(name) = &entry.holder else { return Ok(()) };
+        let mut earlier: Vec<_> =
+            self.entries.values().filter(|other| other.holder == entry.holder).collect();
+        // The newest valid token comes first.
+        earlier
+            .sort_by_key(|other| (other.is_expired(entry.created_ms), Reverse(other.created_ms)));
+        let tenancy = &mut entry.grant.tenancy;
+        for other in earlier.iter().map(|other| &other.grant.tenancy) {
+            tenancy.limits = other.limits;
+            tenancy.is_isolated |= other.is_isolated;
+            if tenancy.prefix.is_none() {
+                tenancy.prefix.clone_from(&other.prefix);
+            }
+        }
+        if entry.grant.tenancy.is_isolated && entry.grant.has(Right::Admin) {
+            return Err(TokenError::RenewedAsAdmin(name.clone()));
+        }
+        Ok(())
+    }
+
     /// Adds a token, and removes expired tokens with the same name or certificate. Other expired tokens stay for a
     /// while if there is space, so that their holders get a precise error.
     ///
     /// # Errors
-    /// [`TokenError`] if the name or certificate is taken, or if there are too many tokens.
+    /// [`TokenError`] if the name or certificate is taken, if there are too many tokens, or if an admin token would
+    /// renew an isolated one.
     pub fn add(
         &mut self,
         id: TokenId,
         mut entry: TokenEntry,
         level: FeatureLevel,
     ) -> Result<(), TokenError> {
-        if let Some(earlier) = self.entries.values().find(|other| other.holder == entry.holder) {
-            entry.grant.tenancy.limits = earlier.grant.tenancy.limits;
-        }
+        self.inherit(&mut entry)?;
         let now_ms = entry.created_ms;
         let is_in_the_way = |other: &TokenEntry| {
             let certificate = other.certificate.as_ref();
@@ -622,6 +661,19 @@ mod tests {
         assert!(matches!(add(3, other), Err(TokenError::CertificateTaken(_))));
         let found = tokens.of_certificate(&until(0).certificate.expect("it has one"));
         assert_eq!(found.map(|(id, _)| id), Some(TokenId::new(1)));
+    }
+
+    #[test]
+    fn a_late_renewal_keeps_a_stored_prefix_that_has_no_separator() {
+        let reader = of(Right::Read, "carts").expect("they fit");
+        let mut stored = TokenEntry { expires_ms: Some(10), ..entry("ada", reader.clone()) };
+        stored.grant.tenancy.prefix = Some("ada".into());
+        stored.grant.tenancy.is_isolated = true;
+        let mut tokens = Tokens::default();
+        tokens.add(TokenId::new(1), stored.clone(), RENEWAL_SINCE).expect("free");
+        let renewal = TokenEntry { created_ms: 20, ..entry("ada", reader) };
+        tokens.add(TokenId::new(2), renewal, RENEWAL_SINCE).expect("it renews the first");
+        assert_eq!(tokens.get(TokenId::new(2)).expect("added").grant, stored.grant);
     }
 
     #[test]

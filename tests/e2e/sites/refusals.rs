@@ -165,7 +165,7 @@ async fn with_tls_a_revoked_token_stops_the_pull_until_it_is_renewed() {
     admin(&fra, Method::DELETE, &format!("/v1/tokens/{id}"), Value::Null, 204).await;
     wait_text(&nyc, "/v1/sites", "refuses the token").await;
     admin(&fra, Method::PUT, "/v1/kv/carts/ada", json!("green tea"), 204).await;
-    let [_, narrow] = site_token(&fra, "narrow", Some("a")).await;
+    let [_, narrow] = site_token(&fra, "narrow", Some("a/")).await;
     let refused = admin(&nyc, Method::PUT, OTHER, address(&fra, &narrow), 503).await;
     assert!(refused.to_string().contains("has a prefix"), "{refused}");
     let [_, renewed] = site_token(&fra, "nyc", None).await;
