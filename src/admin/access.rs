@@ -7,6 +7,7 @@ use anyhow::ensure;
 use rustls::ClientConfig;
 
 use crate::errors::WrongUsage;
+use crate::scheme::SchemeRule;
 use starling_tls::{PairFiles, trust};
 
 /// The environment variable for the token. There is no flag for it, because other users can see flags.
@@ -27,7 +28,12 @@ impl Access {
 
     /// Completes a node's address to a URL.
     pub fn url(&self, node: &str) -> String {
-        with_scheme(node, self.ca.is_some())
+        self.scheme_rule().url(node)
+    }
+
+    pub fn scheme_rule(&self) -> SchemeRule {
+        let has_token = self.token_file.is_some() || token_in_environment().is_some();
+        SchemeRule { has_tls: self.ca.is_some(), has_token }
     }
 
     /// Loads the trusted certificate authorities and the client certificate.
@@ -40,7 +46,7 @@ impl Access {
     pub fn token(&self) -> anyhow::Result<Option<String>> {
         let token = match &self.token_file {
             Some(file) => Some(read_flag_file("--token-file", file)?),
-            None => std::env::var(TOKEN).ok().filter(|token| !token.trim().is_empty()),
+            None => token_in_environment(),
         };
         let token = token.map(|token| token.trim().to_owned());
         let is_wrong =
@@ -50,13 +56,8 @@ impl Access {
     }
 }
 
-/// Completes an address to a URL. A certificate authority implies https.
-pub fn with_scheme(address: &str, has_ca: bool) -> String {
-    match (address.contains("://"), has_ca) {
-        (true, _) => address.into(),
-        (false, true) => format!("https://{address}"),
-        (false, false) => format!("http://{address}"),
-    }
+fn token_in_environment() -> Option<String> {
+    std::env::var(TOKEN).ok().filter(|token| !token.trim().is_empty())
 }
 
 /// Reads the file that a flag names. It must not be empty.

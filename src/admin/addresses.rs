@@ -1,7 +1,6 @@
 //! Finds nodes that advertise a loopback address, as those of Compose do for the clients on their host. Inside a container,
 //! such an address leads to the wrong node or to none.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -9,6 +8,7 @@ use serde::Deserialize;
 use tokio::time::timeout;
 
 use crate::client::Endpoints;
+use crate::scheme::is_loopback;
 use starling_api::cluster::{ClusterView, NodeView};
 use starling_types::NodeId;
 
@@ -58,11 +58,4 @@ impl Endpoints {
         let client = self.client_at(url).ok()?;
         timeout(ASK_TIMEOUT, client.get("/v1/cluster")).await.ok()?.ok()
     }
-}
-
-/// Whether `HOST:PORT` names the machine that uses it.
-fn is_loopback(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.is_loopback())
 }

@@ -16,6 +16,7 @@ use starling_client::{Answer, Error, Request, Silence};
 use crate::access::Access;
 use crate::errors::{Refused, Unanswered, WrongUsage};
 use crate::progress::Progress;
+use crate::scheme::{has_met_plain_port, has_tls, plain_port_advice};
 use crate::words::shown;
 use starling_api::cluster::{ClusterView, NodeView};
 use starling_api::problem::Problem;
@@ -56,8 +57,7 @@ impl Endpoints {
 
     /// The URL for a node's advertised address.
     pub fn url_of(&self, http: &str) -> String {
-        let scheme = if self.node.contains("https://") { "https://" } else { "" };
-        self.access.url(&format!("{scheme}{http}"))
+        self.access.scheme_rule().for_members(&self.urls()).url(http)
     }
 
     /// A client for exactly one node of `cluster`.
@@ -92,10 +92,6 @@ impl Endpoints {
 fn urls_of(nodes: &str, access: &Access) -> Vec<String> {
     let named = nodes.split(',').map(str::trim).filter(|node| !node.is_empty());
     named.map(|node| access.url(node)).collect()
-}
-
-pub fn has_tls(urls: &[String]) -> bool {
-    urls.iter().any(|url| url.to_ascii_lowercase().starts_with("https://"))
 }
 
 /// A bucket and a key. A key from the command line can have any bytes except NUL.
@@ -257,8 +253,8 @@ fn describe(error: &Error, in_doubt: &str) -> String {
         in_doubt
     } else if reasons.contains("not valid for name") {
         "use an address that the certificate names, or renew it with: starling cert node NAME --address HOST --force"
-    } else if reasons.contains("received corrupt message") {
-        "does the node speak no TLS? Then name it as http://HOST:PORT"
+    } else if has_met_plain_port(&reasons) {
+        &plain_port_advice("--node")
     } else if reasons.contains("not valid yet") {
         "check this machine's clock, and that of the machine that made the certificate"
     } else if reasons.contains("certificate expired") {

@@ -18,6 +18,7 @@ pub mod polling;
 pub mod private;
 pub mod progress;
 pub mod retry;
+pub mod scheme;
 pub mod sites;
 pub mod transition;
 pub mod words;

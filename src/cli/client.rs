@@ -9,14 +9,16 @@ use crate::exit::CODES;
 use crate::output::tell;
 use crate::terminal;
 use starling_admin::access::Access;
-use starling_admin::client::{Client, Endpoints, has_tls};
+use starling_admin::client::{Client, Endpoints};
+use starling_admin::scheme::{SchemeRule, has_tls};
 use starling_tls::PairFiles;
 
 /// Which nodes are asked.
 #[derive(Args, Debug)]
 #[command(after_help = CODES)]
 pub(super) struct NodeArgs {
-    /// Address of a node, or several separated by commas: the first one that answers is used
+    /// Address of a node, or several separated by commas: the first one that answers is used. With a token,
+    /// HOST:PORT means https, except on loopback
     #[arg(
         long,
         value_name = "URL,...",
@@ -63,6 +65,15 @@ impl NodeArgs {
 
     pub(super) fn client(&self) -> anyhow::Result<Client> {
         self.endpoints().client()
+    }
+
+    /// Builds a client for a request that has a token in its body.
+    pub(super) fn client_for_token(&self) -> anyhow::Result<Client> {
+        let access = self.access.files();
+        let rule = SchemeRule { has_token: true, ..access.scheme_rule() };
+        let nodes = self.node.split(',').map(str::trim).filter(|node| !node.is_empty());
+        let urls: Vec<String> = nodes.map(|node| rule.url(node)).collect();
+        connect(&urls.join(","), &access)
     }
 
     /// Builds the client for `starling verify`. It sends each request once to one node, without retries or failover.

@@ -129,7 +129,7 @@ impl Session {
     }
 
     /// Opens the connection, so that the first request does not pay for it.
-    pub async fn connect(&mut self) -> Result<(), Failure> {
+    pub async fn connect(&mut self) -> io::Result<()> {
         if self.connection.is_none() {
             let node = self.purpose.nodes[self.node];
             self.connection = Some(Connection::open_with(&self.purpose.target.access, node).await?);

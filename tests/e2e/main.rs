@@ -49,6 +49,7 @@ mod meeting;
 mod mending;
 mod overview;
 mod parameters;
+mod plain_tokens;
 mod private_files;
 mod proxies;
 mod releases;

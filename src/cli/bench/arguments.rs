@@ -41,7 +41,7 @@ pub(crate) struct BenchArgs {
     /// of 1,000 keys), ttl (writes that live for a minute), counter (increments), ycsb-a, -b, -c, -d or -f
     #[arg(default_value = "mixed")]
     workload: String,
-    /// A node to ask; several share the connections
+    /// A node to ask; several share the connections. With a token, HOST:PORT means https, except on loopback
     #[arg(
         long,
         value_name = "URL",

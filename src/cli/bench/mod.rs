@@ -26,6 +26,7 @@ use super::output;
 use super::server::raise_file_limit;
 use super::signals::StopSignals;
 use starling_admin::client::{Client, json, send};
+use starling_admin::scheme::advise_on_plain_port;
 use starling_load::request::SEPARATOR;
 use starling_load::run::Measured;
 use starling_load::{Plan, Report, run as drive};
@@ -142,7 +143,8 @@ async fn block(
             if let (Some(log), Ok(())) = (&mut log, &noted) {
                 noted = log.note(second);
             }
-        })?;
+        });
+        let measured = measured.map_err(|error| advise_on_plain_port(error.into(), "--node"))?;
         live.end();
         noted?;
         Ok(measured)

@@ -16,10 +16,11 @@ use starling_client::Request;
 use crate::client::NodeArgs;
 use crate::exit::Outcome;
 use crate::output;
-use starling_admin::access::{read_flag_file, with_scheme};
+use starling_admin::access::read_flag_file;
 use starling_admin::client::{Client, problem, send};
-use starling_admin::errors::WrongUsage;
+use starling_admin::errors::{Refused, WrongUsage};
 use starling_admin::features::SITES;
+use starling_admin::scheme::{SchemeRule, advise_on_plain_port};
 use starling_admin::sites::SITES_PATH;
 use starling_api::sites::{SiteChange, SiteView, SitesView};
 use starling_types::SiteName;
@@ -58,7 +59,8 @@ pub(super) struct AddSiteArgs {
     /// A name for the other site. Only this cluster uses it
     #[arg(value_parser = list::parse_name)]
     name: SiteName,
-    /// The HTTP ports of some nodes of the other site. Every node of this cluster has to reach them
+    /// The HTTP ports of some nodes of the other site. Every node of this cluster has to reach them. With a token,
+    /// HOST:PORT means https, except on loopback
     #[arg(long, value_name = "URL,...", value_delimiter = ',', required = true)]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     url: Vec<String>,
@@ -109,13 +111,18 @@ async fn add(args: &AddSiteArgs) -> anyhow::Result<()> {
         !ca.as_ref().is_some_and(|pem| pem.contains("PRIVATE KEY")),
         WrongUsage("--site-ca: the file has a private key; name one with only certificates".into())
     );
+    let rule = SchemeRule { has_tls: ca.is_some(), has_token: token.is_some() };
     let address = SiteChange {
-        urls: args.url.iter().map(|url| with_scheme(url.trim(), ca.is_some())).collect(),
+        urls: args.url.iter().map(|url| rule.url(url.trim())).collect(),
         ca,
         token: token.map(|token| token.trim().to_owned()),
     };
-    let (client, name) = (args.node.client()?, &args.name);
-    change(&client, client.request("PUT", &path(name)).json(&address)).await?;
+    let client = if rule.has_token { args.node.client_for_token()? } else { args.node.client()? };
+    let name = &args.name;
+    match change(&client, client.request("PUT", &path(name)).json(&address)).await {
+        Err(error) if error.is::<Refused>() => return Err(advise_on_plain_port(error, "--url")),
+        changed => changed?,
+    }
     Ok(output::write_line(&format!("site {name} is at {}", address.urls.join(", ")))?)
 }
 

@@ -24,9 +24,10 @@ use super::exit::Outcome;
 use super::output::{self, tell};
 use super::signals::StopSignals;
 use crate::client::NodeArgs;
-use starling_admin::access::{read_flag_file, with_scheme};
+use starling_admin::access::read_flag_file;
 use starling_admin::errors::{WrongUsage, in_one_line};
 use starling_admin::private;
+use starling_admin::scheme::{SchemeRule, has_tls};
 use starling_api::cluster::ClusterView;
 use starling_types::{Bucket, Ttl};
 use starling_verify::report::Verdict;
@@ -163,12 +164,19 @@ fn other_sites(args: &VerifyArgs, first: &Nodes) -> Result<Vec<Nodes>, WrongUsag
     if ![0, args.site.len()].contains(&args.site_token_file.len()) {
         return Err(WrongUsage("give one --site-token-file for each --site, or none".into()));
     }
-    let has_tls = args.node.endpoints().urls().iter().any(|url| url.starts_with("https://"));
+    let endpoints = args.node.endpoints();
+    let rule = SchemeRule {
+        has_tls: has_tls(&endpoints.urls()),
+        has_token: endpoints.access.scheme_rule().has_token || !args.site_token_file.is_empty(),
+    };
     let mut tokens = args.site_token_file.iter().map(|it| read_flag_file("--site-token-file", it));
     let sites = args.site.iter().map(|site| {
-        let urls: Vec<String> = site.split(',').map(|it| with_scheme(it.trim(), has_tls)).collect();
-        if !has_tls && urls.iter().any(|url| url.starts_with("https://")) {
-            return Err(WrongUsage(format!("--site {site}: name a site with https in --node")));
+        let urls: Vec<String> = site.split(',').map(|it| rule.url(it.trim())).collect();
+        if !rule.has_tls && has_tls(&urls) {
+            return Err(WrongUsage(format!(
+                "--site {site}: name a site with https in --node. If this site speaks no TLS, name its nodes as \
+                 http://HOST:PORT, and a token travels unencrypted"
+            )));
         }
         let token = tokens.next().transpose()?.map(|token| token.trim().to_owned());
         first
