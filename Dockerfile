@@ -15,7 +15,7 @@ RUN apt-get update \
 # A number, so that Kubernetes can check `runAsNonRoot`.
 USER 10001
 WORKDIR /var/lib/starling
-# These variables win over a settings file.
+# These variables win over a settings file. The image must not set `auth`: whoever opens the ports has to choose it.
 ENV STARLING_HTTP=0.0.0.0:7070 \
     STARLING_PEER=0.0.0.0:7071 \
     STARLING_DATA_DIR=/var/lib/starling/data

@@ -18,8 +18,14 @@ x-node: &node
 
 x-settings: &settings
   STARLING_INITIAL_NODES: node-1=node-1:7071,node-2=node-2:7071,node-3=node-3:7071
+  # Clients need no token, because the ports below are published only on loopback. Before you publish them on another address,
+  # set STARLING_AUTH=enforce and STARLING_CLUSTER_SECRET in your shell.
+  STARLING_AUTH: ${STARLING_AUTH:-off}
+  # Without a value, this variable comes from your shell.
+  STARLING_CLUSTER_SECRET:
   # For commands inside a container, where the advertised addresses lead nowhere.
   STARLING_NODE: http://node-1:7070,http://node-2:7070,http://node-3:7070
+  STARLING_TOKEN_FILE: /var/lib/starling/data/admin-token
 
 services:
   node-1:

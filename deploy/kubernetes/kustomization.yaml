@@ -1,10 +1,11 @@
-# Three nodes. docs/install.md says how to start, grow and shrink them.
+# Three nodes. They need a Secret named `starling`. docs/install.md says how to start, grow and shrink them.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - services.yaml
   - statefulset.yaml
   - disruption-budget.yaml
+  - network-policy.yaml
 # The name has a hash of the file, so a change of the settings restarts the pods, one at a time.
 configMapGenerator:
   - name: starling
@@ -13,4 +14,4 @@ configMapGenerator:
 images:
   - name: starling
     newName: registry.example/starling
-    newTag: 0.6.0
+    newTag: 0.7.0

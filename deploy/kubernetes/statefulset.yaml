@@ -17,7 +17,7 @@ spec:
       labels:
         app.kubernetes.io/name: starling
     spec:
-      # Otherwise Kubernetes sets variables such as STARLING_PORT, which a node would read as settings.
+      # Otherwise Kubernetes sets variables for each service, such as STARLING_PORT.
       enableServiceLinks: false
       automountServiceAccountToken: false
       # A node normally stops within 15 s. This is the longest wait of `shutdown_keeps_quorum`.
@@ -57,11 +57,18 @@ spec:
               value: $(STARLING_ID).starling-peers.$(NAMESPACE).svc:7070
             - name: STARLING_ADVERTISE_PEER
               value: $(STARLING_ID).starling-peers.$(NAMESPACE).svc:7071
-          # Secret settings, such as STARLING_CLUSTER_SECRET.
+            # Unless tokens are enforced, a node refuses requests for other names. Add the host of an Ingress here.
+            - name: STARLING_ALLOWED_HOSTS
+              value: "starling.$(NAMESPACE),starling.$(NAMESPACE).svc,\
+                starling-peers.$(NAMESPACE),starling-peers.$(NAMESPACE).svc,\
+                $(STARLING_ID).starling-peers,$(STARLING_ID).starling-peers.$(NAMESPACE)"
+            # For commands in `kubectl exec`.
+            - name: STARLING_TOKEN_FILE
+              value: /var/lib/starling/data/admin-token
+          # No pod starts without this Secret. It has STARLING_CLUSTER_SECRET, and may have further settings.
           envFrom:
             - secretRef:
                 name: starling
-                optional: true
           ports:
             - name: http
               containerPort: 7070

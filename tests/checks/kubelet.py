@@ -23,12 +23,21 @@ PEER_PORT = 7071
 # The status of a request that got no response.
 NO_RESPONSE = 0
 HOSTS_BYTES = 2048
+# Arguments and variables that begin like this are paths in the container.
+MOUNTED = ("/etc/", "/var/")
 
 
-def call(address: str, method: str, path: str, body: bytes = b"", timeout: float = 90) -> tuple[int, bytes]:
+def call(
+    address: str,
+    method: str,
+    path: str,
+    body: bytes = b"",
+    headers: dict[str, str] | None = None,
+    timeout: float = 90,
+) -> tuple[int, bytes]:
     connection = HTTPConnection(address, HTTP_PORT, timeout=timeout)
     try:
-        connection.request(method, path, body)
+        connection.request(method, path, body, headers or {})
         response = connection.getresponse()
         return response.status, response.read()
     except (OSError, HTTPException) as error:
@@ -37,9 +46,14 @@ def call(address: str, method: str, path: str, body: bytes = b"", timeout: float
         connection.close()
 
 
+class MissingSecretError(Exception):
+    """A pod needs a Secret that does not exist."""
+
+
 @dataclass
 class Container:
     pod: Resource
+    binary: Path
     address: str
     variables: dict[str, str]
     process: subprocess.Popen[bytes]
@@ -67,6 +81,10 @@ class Kubelet:
     def __init__(self, plane: ControlPlane, binary: Path) -> None:
         self.plane = plane
         self.binary = binary
+        # The binaries of images that don't have `binary`.
+        self.other_images: dict[str, Path] = {}
+        # The names of the pods that can't start without a Secret.
+        self.waiting: set[str] = set()
         self.folder = plane.folder
         # By the name of the pod.
         self.containers: dict[str, Container] = {}
@@ -96,7 +114,7 @@ class Kubelet:
     def execute(self, pod: str, *arguments: str, stdin: str = "") -> str:
         """Runs `starling` like `kubectl exec`, and returns its output."""
         return subprocess.check_output(
-            [self.binary, *arguments],
+            [self.containers[pod].binary, *arguments],
             cwd=self.folder,
             env=self.containers[pod].variables,
             input=stdin,
@@ -129,7 +147,13 @@ class Kubelet:
     def keep_running(self, pod: Resource) -> None:
         name = pod["metadata"]["name"]
         if name not in self.containers:
-            self.containers[name] = self.launch(pod)
+            try:
+                variables = self.variables_of(pod)
+            except MissingSecretError:
+                self.waiting.add(name)
+                return
+            self.waiting.discard(name)
+            self.containers[name] = self.launch(pod, variables)
             self.publish_names()
         container = self.containers[name]
         require(container.process.poll() is None, f"the process of {name} has ended")
@@ -140,10 +164,14 @@ class Kubelet:
             status = {"phase": "Running", "conditions": [ready]}
             self.plane.request("PATCH", f"{DEFAULT}/pods/{name}/status", {"status": status})
 
-    def launch(self, pod: Resource) -> Container:
+    def launch(self, pod: Resource, own_variables: dict[str, str]) -> Container:
         self.last_address += 1
         address = str(self.last_address)
         root = self.mount_volumes(pod)
+
+        def in_root(word: str) -> str:
+            return f"{root}{word}" if word.startswith(MOUNTED) else word
+
         variables = {
             # The image's variables, with the pod's own address and folders.
             "STARLING_HTTP": f"{address}:{HTTP_PORT}",
@@ -154,14 +182,14 @@ class Kubelet:
             "TMPDIR": f"{root}/tmp",
             # Otherwise a name in /etc/hosts has only its first address.
             "RESOLV_MULTI": "on",
-            **self.secrets_of(pod),
-            **variables_of(pod),
+            **{name: in_root(value) for name, value in own_variables.items()},
         }
-        words = pod["spec"]["containers"][0]["args"]
-        arguments = [f"{root}{word}" if word.startswith("/") else word for word in words]
+        spec = pod["spec"]["containers"][0]
+        binary = self.other_images.get(spec["image"], self.binary)
+        arguments = [in_root(word) for word in spec["args"]]
         with (self.folder / f"{pod['metadata']['name']}.log").open("a") as log:
-            process = subprocess.Popen([self.binary, *arguments], env=variables, stdout=log, stderr=log)
-        container = Container(pod, address, variables, process)
+            process = subprocess.Popen([binary, *arguments], env=variables, stdout=log, stderr=log)
+        container = Container(pod, binary, address, variables, process)
         threading.Thread(target=container.probe_until_stopped, daemon=True).start()
         return container
 
@@ -187,34 +215,37 @@ class Kubelet:
                     (path / name).write_text(text)
         return root
 
-    def secrets_of(self, pod: Resource) -> dict[str, str]:
-        (source,) = pod["spec"]["containers"][0]["envFrom"]
+    def read_secret(self, reference: Resource) -> dict[str, str]:
         try:
-            secret = self.plane.get(f"{DEFAULT}/secrets/{source['secretRef']['name']}")
+            secret = self.plane.get(f"{DEFAULT}/secrets/{reference['name']}")
         except ApiError as error:
-            if error.status == 404 and source["secretRef"].get("optional"):
+            if error.status != 404:
+                raise
+            if reference.get("optional"):
                 return {}
-            raise
-        return {name: base64.b64decode(value).decode() for name, value in secret["data"].items()}
+            raise MissingSecretError from error
+        return {name: base64.b64decode(value).decode() for name, value in secret.get("data", {}).items()}
+
+    def variables_of(self, pod: Resource) -> dict[str, str]:
+        spec = pod["spec"]["containers"][0]
+        (source,) = spec["envFrom"]
+        variables = self.read_secret(source["secretRef"])
+        for entry in spec["env"]:
+            if "valueFrom" in entry:
+                section, field = entry["valueFrom"]["fieldRef"]["fieldPath"].split(".")
+                value = pod[section][field]
+            else:
+                value = re.sub(r"\$\((\w+)\)", lambda reference: variables[reference[1]], entry["value"])
+            variables[entry["name"]] = value
+        return variables
 
     def publish_names(self) -> None:
         lines = ["127.0.0.1 localhost"]
         for container in self.containers.values():
             spec = container.pod["spec"]
             service = spec["subdomain"]
-            lines.append(f"{container.address} {spec['hostname']}.{service}.default.svc {service}")
+            name = f"{spec['hostname']}.{service}"
+            lines.append(f"{container.address} {name}.default.svc {name} {service}")
         # Overwrite the file at a constant length, so that no node sees it empty.
         with (self.folder / "hosts").open("r+") as hosts:
             hosts.write("\n".join(lines).ljust(HOSTS_BYTES) + "\n")
-
-
-def variables_of(pod: Resource) -> dict[str, str]:
-    variables: dict[str, str] = {}
-    for entry in pod["spec"]["containers"][0]["env"]:
-        if "valueFrom" in entry:
-            section, field = entry["valueFrom"]["fieldRef"]["fieldPath"].split(".")
-            value = pod[section][field]
-        else:
-            value = re.sub(r"\$\((\w+)\)", lambda reference: variables[reference[1]], entry["value"])
-        variables[entry["name"]] = value
-    return variables

@@ -535,15 +535,20 @@ step_container() {
     "$CHECKS/check-container.sh" "$CLUSTER_BINARY"
 }
 
-step_kubernetes() {
+# check_kubernetes ARGUMENT...
+check_kubernetes() {
     ensure_namespaces
     local programs="$TOOLS_DIR/kube-apiserver/bin"
     command -v kube-apiserver >/dev/null ||
         install_from_conda_forge kube-apiserver 'kubernetes-server>=1.34' kubernetes-client etcd ||
         die "this step needs etcd, kubectl and Kubernetes' servers: install them or micromamba, or leave the step out with --without"
-    build_binary
     PATH="$programs:$PATH" unshare --map-root-user --net --mount --pid --fork --kill-child --mount-proc \
-        python3 -B "$CHECKS/check-kubernetes.py" "$CLUSTER_BINARY"
+        python3 -B "$CHECKS/check-kubernetes.py" "$@"
+}
+
+step_kubernetes() {
+    build_binary
+    check_kubernetes "$CLUSTER_BINARY"
 }
 
 step_cargo_install() {

@@ -17,12 +17,20 @@ is_stopped() { ! systemctl is-active --quiet starling; }
 process() { systemctl show --value --property MainPID starling; }
 ask() { curl --silent --show-error --fail --retry 20 --retry-delay 1 "$@"; }
 has_the_value() { [[ "$(ask "$KEY")" == Ada ]]; }
+has_logged() { [[ "$(journalctl _SYSTEMD_INVOCATION_ID="$(systemctl show --value --property InvocationID starling)")" == *"$1"* ]]; }
 follower() { systemctl show --value --property "$1" starling-history; }
 follower_has() { [[ "$(follower "$1")" == "$2" ]]; }
 follower_has_restarted() { ! follower_has NRestarts 0; }
 follows() { [[ "$(curl --silent http://127.0.0.1:7069/metrics)" == *'starling_history_behind_seconds{bucket="users"}'* ]]; }
 has_a_history() { [[ -n "$(find "$TARGET" -type f -user starling)" ]]; }
 set_target() { sed -i "s|^STARLING_HISTORY_TARGET=.*|STARLING_HISTORY_TARGET=$TARGET|" "$HISTORY_SETTINGS"; }
+
+# expect_advice TEXT: checks that the service fails without restarts, and logs this text.
+expect_advice() {
+    systemctl reset-failed starling
+    systemctl restart starling || true
+    eventually systemctl is-failed --quiet starling && eventually has_logged "$1"
+}
 
 eventually() {
     for _ in {1..120}; do
@@ -93,6 +101,30 @@ systemctl restart starling && false
 [[ "$(systemctl is-active starling)" == failed ]]
 sed -i 1d "$SETTINGS"
 systemctl start starling
+
+echo "== the service does not listen on the network without auth"
+sed -i '1i http = "0.0.0.0:7070"\nadvertise_http = "localhost:7070"' "$SETTINGS"
+expect_advice STARLING_AUTH=enforce
+sed -i 1,2d "$SETTINGS"
+
+echo "== the commented cluster needs a secret, and then a token"
+cp -p "$SETTINGS" /tmp/settings
+install -d -o starling -g starling /var/lib/starling/cluster
+sed -i -E -e '/^#tls/d' -e 's/^#([a-z]|\]|  \{)/\1/' -e 's|^data_dir = .*|data_dir = "/var/lib/starling/cluster"|' "$SETTINGS"
+expect_advice STARLING_CLUSTER_SECRET
+# The other founders don't exist here.
+sed -i -e 's/replace-me[^"]*/the secret of this check/' -e '/{ id = "db-[23]"/d' -e 's/db-1.internal/localhost/' "$SETTINGS"
+systemctl start starling
+ask http://localhost:7070/readyz >/dev/null
+[[ "$(curl --silent --output /dev/null --write-out '%{http_code}' "$KEY")" == 401 ]]
+eventually starling put users ada Ada --token-file /var/lib/starling/cluster/admin-token
+systemctl stop starling
+rm -r /var/lib/starling/cluster
+cp -p /tmp/settings "$SETTINGS"
+# systemd allows only five starts within ten seconds.
+systemctl reset-failed starling
+systemctl start starling
+has_the_value
 
 echo "== removing the package stops the node and the follower, and keeps settings and data"
 apt_get remove starling
