@@ -18,7 +18,7 @@ use super::issue::Authority;
 use super::provider;
 use super::source::{Instead, Source, Which, has_label};
 use super::subject::Subject;
-use starling_types::NodeId;
+use starling_types::{NodeId, shell};
 
 /// The file mode of a private key.
 pub const SECRET: u32 = 0o600;
@@ -69,7 +69,7 @@ impl Files {
         keys.dedup();
         let open = keys.into_iter().filter(|key| is_open_to_others(key));
         open.map(|key| {
-            let key = key.display();
+            let key = shell::quote(key);
             format!("other users can read the private key {key}; restrict it to its owner: chmod 600 {key}")
         })
         .collect()

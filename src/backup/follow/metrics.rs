@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use http::header::CONTENT_TYPE;
+use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{Response, StatusCode};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -117,6 +117,7 @@ impl FollowerMetrics {
     fn respond(&self, path: &str) -> http::Result<Response<String>> {
         match path {
             "/metrics" => Response::builder()
+                .header(CACHE_CONTROL, "no-store")
                 .header(CONTENT_TYPE, starling_telemetry::metrics::CONTENT_TYPE)
                 .body(self.encode()),
             _ => Response::builder()

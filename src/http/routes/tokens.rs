@@ -1,7 +1,6 @@
 //! `/v1/tokens`.
 
-use http::header::CACHE_CONTROL;
-use http::{HeaderValue, StatusCode};
+use http::StatusCode;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -51,7 +50,6 @@ pub async fn create(
     let token = view(made.token.id(), &made.entry);
     let mut answer = answer::json(&MadeToken { token, secret: made.token.reveal() });
     *answer.status_mut() = StatusCode::CREATED;
-    answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(answer)
 }
 
