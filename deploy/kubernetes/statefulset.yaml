@@ -62,7 +62,10 @@ spec:
               value: "starling.$(NAMESPACE),starling.$(NAMESPACE).svc,\
                 starling-peers.$(NAMESPACE),starling-peers.$(NAMESPACE).svc,\
                 $(STARLING_ID).starling-peers,$(STARLING_ID).starling-peers.$(NAMESPACE)"
-            # For commands in `kubectl exec`.
+            # For commands in `kubectl exec`. They send a token to other pods without TLS only if this names `http://`.
+            # With TLS, use `https://`.
+            - name: STARLING_NODE
+              value: http://$(STARLING_ADVERTISE_HTTP)
             - name: STARLING_TOKEN_FILE
               value: /var/lib/starling/data/admin-token
           # No pod starts without this Secret. It has STARLING_CLUSTER_SECRET, and may have further settings.

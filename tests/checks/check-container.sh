@@ -112,7 +112,7 @@ start_pod() {
         --read-only --read-only-tmpfs=false --cap-drop ALL --no-healthcheck --volume "$name:/var/lib/starling" --volume /tmp \
         --volume "$ROOT/deploy/kubernetes:/etc/starling:ro" --env STARLING_ID="$name" \
         --env STARLING_ADVERTISE_HTTP="$name:7070" --env STARLING_ADVERTISE_PEER="$name:7071" \
-        --env STARLING_TOKEN_FILE="$ADMIN_TOKEN" "${@:2}" \
+        --env STARLING_NODE="http://$name:7070" --env STARLING_TOKEN_FILE="$ADMIN_TOKEN" "${@:2}" \
         starling server --config /etc/starling/starling.toml >>"$WORK/log" 2>&1
 }
 
