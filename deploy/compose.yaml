@@ -19,9 +19,9 @@ x-node: &node
 x-settings: &settings
   STARLING_INITIAL_NODES: node-1=node-1:7071,node-2=node-2:7071,node-3=node-3:7071
   # Clients need no token, because the ports below are published only on loopback. Before you publish them on another address,
-  # set STARLING_AUTH=enforce and STARLING_CLUSTER_SECRET in your shell.
-  STARLING_AUTH: ${STARLING_AUTH:-off}
-  # Without a value, this variable comes from your shell.
+  # write `enforce` here. It is no variable, because a shell without it would then open the cluster.
+  STARLING_AUTH: "off"
+  # `enforce` needs a secret. It comes from your shell, or from the file .env beside this one.
   STARLING_CLUSTER_SECRET:
   # For commands inside a container, where the advertised addresses lead nowhere.
   STARLING_NODE: http://node-1:7070,http://node-2:7070,http://node-3:7070

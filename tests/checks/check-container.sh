@@ -9,7 +9,7 @@ readonly KEY=/v1/kv/users/ada ADMIN_TOKEN=/var/lib/starling/data/admin-token SEC
 
 compose() {
     # Unlike Docker, Podman would give a read-only container a writable /tmp.
-    podman-compose --podman-run-args=--read-only-tmpfs=false --file "$ROOT/deploy/compose.yaml" --project-name starling "$@" \
+    podman-compose --podman-run-args=--read-only-tmpfs=false --file "${COMPOSE_FILE:-$ROOT/deploy/compose.yaml}" --project-name starling "$@" \
         >>"$WORK/log" 2>&1
 }
 ask() { fetch --retry 60 --retry-delay 1 --retry-all-errors "$@" 2>>"$WORK/log"; }
@@ -100,9 +100,10 @@ run_compose() {
     [[ "$(ask "http://127.0.0.1:7090$KEY?consistency=all")" == Ada ]]
     say "new containers have the data"
     compose down --volumes
-    STARLING_AUTH=enforce STARLING_CLUSTER_SECRET="$SECRET" compose up --detach
+    sed 's/STARLING_AUTH: "off"/STARLING_AUTH: enforce/' "$ROOT/deploy/compose.yaml" >"$WORK/compose.yaml"
+    COMPOSE_FILE="$WORK/compose.yaml" STARLING_CLUSTER_SECRET="$SECRET" compose up --detach
     expect_tokens starling_node-1_1
-    say "the shell's variables turn tokens on"
+    say "one line and a secret turn tokens on"
 }
 
 # start_pod NUMBER OPTION...: a container like a pod of the StatefulSet. The name of the peer service has the addresses of all.
