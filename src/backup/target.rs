@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File};
 use std::io::ErrorKind;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +26,7 @@ use super::s3::{Hanging, S3Call, S3Server};
 use starling_admin::errors::WrongUsage;
 use starling_admin::private;
 use starling_admin::progress::Progress;
+use starling_types::shell;
 
 /// How often one object is written. Some servers keep every version, and refuse writes beyond a limit.
 pub const MOST_VERSIONS: u64 = 500;
@@ -80,6 +81,7 @@ impl TargetPlace {
             create_private(self.folder()?)?;
         }
         let target = self.open()?;
+        target.refuse_other_owner()?;
         target.restrict_subfolders()?;
         Ok(target)
     }
@@ -104,6 +106,27 @@ impl BackupTarget {
             TargetStorage::Folder(folder, _) => Some(folder),
             TargetStorage::S3(_) => None,
         }
+    }
+
+    /// Refuses to add private files to another user's backups, because that user could no longer use the target.
+    fn refuse_other_owner(&self) -> anyhow::Result<()> {
+        let Some(root) = self.folder() else { return Ok(()) };
+        // A network file system may give new files another owner than the process has. If no file can be made, the
+        // first write reports that.
+        let Ok(probe) = tempfile::tempfile_in(root) else { return Ok(()) };
+        let writer = probe.metadata()?.uid();
+        for name in [BACKUPS, FILES, HISTORY] {
+            let path = root.join(name);
+            let Ok(owner) = path.metadata().map(|found| found.uid()) else { continue };
+            anyhow::ensure!(
+                owner == writer,
+                "{} belongs to user {owner}, and only their owner can read backups. Run this command as that user, with \
+                 `sudo -u '#{owner}'`, or take the target over with `sudo chown -R {writer} {}`",
+                path.display(),
+                shell::quote(root)
+            );
+        }
+        Ok(())
     }
 
     /// Makes the existing subfolders private. A new backup shares the files that are there, whatever their modes are.

@@ -42,6 +42,16 @@ async fn a_backup_restricts_the_subfolders_that_others_can_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_backup_is_added_to_those_of_another_user() {
+    let shell = start().await;
+    // Only root can give a folder away. For other users, the link leads to a folder of root.
+    shell.ok("mkdir -p target/files; chown 12345 target/files || { rmdir target/files; ln -s /usr target/files; }").await;
+    let refused = shell.fails("starling backup create target").await;
+    assert!(refused.contains("Run this command as that user"), "{refused}");
+    assert!(!shell.path("target/backups").exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_default_acl_does_not_open_a_backup() {
     // The version, and then the entries user::rwx, group::r-x and other::r-x.
     const ACL: &[u8] =
