@@ -60,6 +60,7 @@ fn the_settings_of_the_package_load_with_and_without_their_comments() {
 fn the_pods_share_one_file_that_names_no_node() {
     let settings = load("../deploy/kubernetes/starling.toml");
     assert!(settings.initial_nodes.is_empty() && !settings.join.is_empty() && settings.auto_join);
+    assert_eq!(settings.auth, Some(AuthMode::Enforce));
 }
 
 #[test]

@@ -60,11 +60,21 @@ fn token_in_environment() -> Option<String> {
     std::env::var(TOKEN).ok().filter(|token| !token.trim().is_empty())
 }
 
+/// Describes the failure without repeating a token that was given in place of its file.
+fn unreadable(flag: &str, file: &Path, error: &std::io::Error) -> String {
+    const TOKEN_BYTES: usize = "starling_".len() + 16 + 1 + 64;
+    let name = file.to_string_lossy();
+    if name.starts_with("starling_") && name.trim_end().len() == TOKEN_BYTES {
+        return format!("{flag} takes the name of a file, not the token itself");
+    }
+    format!("{flag} {name}: {error}")
+}
+
 /// Reads the file that a flag names. It must not be empty.
 pub fn read_flag_file(flag: &str, file: &Path) -> Result<String, WrongUsage> {
     let shown = file.display();
     let text = std::fs::read_to_string(file)
-        .map_err(|error| WrongUsage(format!("{flag} {shown}: {error}")))?;
+        .map_err(|error| WrongUsage(unreadable(flag, file, &error)))?;
     if text.trim().is_empty() {
         return Err(WrongUsage(format!("{flag} {shown}: it is empty")));
     }

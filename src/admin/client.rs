@@ -57,7 +57,7 @@ impl Endpoints {
 
     /// The URL for a node's advertised address.
     pub fn url_of(&self, http: &str) -> String {
-        self.access.scheme_rule().for_members(&self.urls()).url(http)
+        self.access.scheme_rule().for_members(&self.node).url(http)
     }
 
     /// A client for exactly one node of `cluster`.

@@ -68,6 +68,12 @@ impl fmt::Display for Refused {
                 "; `starling bucket set BUCKET --limit stored_bytes=SIZE` raises the quota",
             )?;
         }
+        if code == Code::Unauthenticated.name() {
+            f.write_str(
+                "; commands read a token from --token-file, STARLING_TOKEN_FILE or STARLING_TOKEN, and each node has \
+                 one in the file admin-token of its data directory",
+            )?;
+        }
         Ok(())
     }
 }

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::client::{Client, json, problem, send};
 use crate::errors::{Refused, Unanswered};
 use crate::progress::Progress;
+use crate::scheme::has_met_plain_port;
 use starling_client::Answer;
 use starling_types::Ttl;
 
@@ -58,6 +59,8 @@ pub async fn until<T>(
         let mut printed = Printed::default();
         loop {
             missing = match check().await {
+                // No wait makes a port speak TLS.
+                Err(error) if has_met_plain_port(&error.to_string()) => return Err(error),
                 Err(error) if error.is::<NotYet>() || error.is::<Unanswered>() => error.to_string(),
                 ended => return ended,
             };

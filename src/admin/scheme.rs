@@ -27,13 +27,13 @@ impl SchemeRule {
         }
     }
 
-    /// Returns the rule for the addresses that a cluster advertises, if the user has named its nodes by `urls`.
-    ///
-    /// `http://` before a loopback address allows nothing on the network: it is the default, and may lead into a tunnel.
-    pub(crate) fn for_members(self, urls: &[String]) -> Self {
-        let has_tls = self.has_tls || has_tls(urls);
-        let allows_plain = urls.iter().any(|url| !is_loopback(url));
-        Self { has_tls, has_token: self.has_token && !allows_plain }
+    /// Returns the rule for the addresses that a cluster advertises. `typed` has the addresses by which the user has named
+    /// it, separated by commas. Their schemes hold for all its nodes.
+    pub(crate) fn for_members(self, typed: &str) -> Self {
+        let addresses = typed.split(',').map(str::trim).filter(|address| !address.is_empty());
+        let urls: Vec<String> = addresses.map(|address| self.url(address)).collect();
+        let allows_plain = typed.to_ascii_lowercase().contains("http://");
+        Self { has_tls: self.has_tls || has_tls(&urls), has_token: self.has_token && !allows_plain }
     }
 }
 
@@ -88,10 +88,12 @@ mod tests {
     }
 
     #[test]
-    fn members_get_a_token_in_plain_only_after_http_beyond_loopback() {
-        let member = |given: &str| WITH_TOKEN.for_members(&[given.into()]).url("db-2:7070");
+    fn members_get_a_token_in_plain_only_if_http_is_written_out() {
+        let member = |given: &str| WITH_TOKEN.for_members(given).url("db-2:7070");
         assert_eq!(member("http://db-1:7070"), "http://db-2:7070");
         assert_eq!(member("https://db-1:7070"), "https://db-2:7070");
-        assert_eq!(member("http://127.0.0.1:7070"), "https://db-2:7070");
+        assert_eq!(member("http://127.0.0.1:7070"), "http://db-2:7070");
+        assert_eq!(member("127.0.0.1:7070"), "https://db-2:7070");
+        assert_eq!(member("http://127.0.0.1:7070,db-1:7070"), "https://db-2:7070");
     }
 }

@@ -18,13 +18,8 @@ use starling_tls::PairFiles;
 #[command(after_help = CODES)]
 pub(super) struct NodeArgs {
     /// Address of a node, or several separated by commas: the first one that answers is used. With a token,
-    /// HOST:PORT means https, except on loopback
-    #[arg(
-        long,
-        value_name = "URL,...",
-        env = "STARLING_NODE",
-        default_value = "http://127.0.0.1:7070"
-    )]
+    /// HOST:PORT means https, except on loopback. Write http:// to reach all nodes of a cluster without TLS
+    #[arg(long, value_name = "URL,...", env = "STARLING_NODE", default_value = "127.0.0.1:7070")]
     node: String,
     #[command(flatten)]
     access: AccessArgs,

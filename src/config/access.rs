@@ -17,6 +17,9 @@ const GET_CREDENTIALS: &str = "Give all nodes the same STARLING_CLUSTER_SECRET, 
     base64`, or use TLS. The placeholder and \"\" don't count. A running cluster gets its first secret as \
     [\"\", \"SECRET\"]: see docs/security.md";
 
+const BRING_CREDENTIALS: &str = "If this node has run with TLS, start it with those settings again, such as its \
+    `--config`. Otherwise set STARLING_CLUSTER_SECRET to the secret that the other nodes have";
+
 fn is_placeholder(secret: &Secret) -> bool {
     secret.as_bytes() == PLACEHOLDER.as_bytes()
 }
@@ -82,7 +85,7 @@ impl Settings {
             None => self.named_peers().is_empty(),
         };
         if self.auth == Some(AuthMode::Enforce) && !is_alone {
-            return self.require_credentials();
+            return self.require_credentials(GET_CREDENTIALS);
         }
         Ok(())
     }
@@ -110,17 +113,20 @@ impl Settings {
             self.check_own_auth()?;
         }
         if guard.requires_proof && state.all_nodes().any(|node| node.id != self.id) {
-            self.require_credentials()?;
+            self.require_credentials(BRING_CREDENTIALS)?;
         }
         Ok(())
     }
 
-    fn require_credentials(&self) -> Result<(), SettingsErrors> {
+    fn require_credentials(&self, advice: &str) -> Result<(), SettingsErrors> {
         if self.has_credentials() {
             return Ok(());
         }
-        let why = "nodes have to prove to each other who they are where tokens are enforced";
-        refuse("cluster.secret", format!("must be set, because {why}. {GET_CREDENTIALS}"))
+        let why = "nodes that enforce tokens have to prove to each other who they are";
+        refuse(
+            "cluster.secret",
+            format!("must be set, or tls.certificate, because {why}. {advice}"),
+        )
     }
 }
 

@@ -6,6 +6,8 @@ use std::ffi::{OsStr, OsString};
 use super::error::{Origin, Problem, SettingError, nearest};
 use super::value::{Sourced, Table, Value};
 
+const PREFIX: &str = "STARLING_";
+
 /// The dotted keys of all single-valued settings. Per-bucket settings can be set only in the file, because bucket names
 /// are not valid in variable names.
 pub(super) const KEYS: [&str; 73] = [
@@ -100,7 +102,7 @@ const OTHERS: [&str; 10] = [
 
 /// The variable that holds the setting with this key.
 pub(super) fn variable_of(key: &str) -> String {
-    format!("STARLING_{}", key.replace('.', "_").to_uppercase())
+    format!("{PREFIX}{}", key.replace('.', "_").to_uppercase())
 }
 
 /// Overrides the settings in `table` with the environment. Returns an error for each unknown `STARLING_` variable.
@@ -110,7 +112,7 @@ pub(super) fn overlay(
 ) -> Vec<SettingError> {
     let mut errors = Vec::new();
     for (name, value) in variables {
-        let Some(name) = name.to_str().filter(|name| name.starts_with("STARLING_")) else {
+        let Some(name) = name.to_str().filter(|name| name.starts_with(PREFIX)) else {
             continue;
         };
         match KEYS.iter().find(|key| variable_of(key) == name) {
@@ -157,8 +159,16 @@ pub(super) fn set(table: &mut Table, key: &str, origin: Origin, value: Value) {
 }
 
 fn unknown(name: &str) -> SettingError {
-    let settings: Vec<String> = KEYS.iter().map(|key| variable_of(key)).collect();
-    let names: Vec<&str> = settings.iter().map(String::as_str).chain(OTHERS).collect();
-    let problem = Problem::Unknown { nearest: nearest(name, &names) };
+    let known: Vec<String> =
+        KEYS.iter().map(|key| variable_of(key)).chain(OTHERS.map(String::from)).collect();
+    // With the prefix, all short names would look alike.
+    let short: Vec<&str> = known.iter().map(|known| known.trim_prefix(PREFIX)).collect();
+    let wrong = name.trim_prefix(PREFIX);
+    let shares_words = |known: &&&str| {
+        known.ends_with(&format!("_{wrong}")) || wrong.starts_with(&format!("{known}_"))
+    };
+    let near =
+        nearest(wrong, &short).or_else(|| short.iter().find(shares_words).map(|it| (*it).into()));
+    let problem = Problem::Unknown { nearest: near.map(|near| format!("{PREFIX}{near}")) };
     SettingError { origin: Origin::Variable(name.into()), key: String::new(), problem }
 }

@@ -73,13 +73,17 @@ fn did_you_mean(nearest: Option<&str>) -> String {
 
 /// One wrong setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{origin}: {}{problem}", key_part(.key))]
+#[error("{}{}{problem}", origin_part(.origin), key_part(.key))]
 pub struct SettingError {
     /// Where it was given.
     pub origin: Origin,
     /// The setting's dotted key; empty for the file as a whole.
     pub key: String,
     pub problem: Problem,
+}
+
+fn origin_part(origin: &Origin) -> String {
+    if *origin == Origin::Default { String::new() } else { format!("{origin}: ") }
 }
 
 fn key_part(key: &str) -> String {

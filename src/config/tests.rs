@@ -177,7 +177,9 @@ fn a_misspelt_variable_is_an_error() {
     let error = error_of("STARLING_HTPP", "x");
     assert!(error.contains("STARLING_HTPP: there is no such setting"), "{error}");
     assert!(error.contains("did you mean `STARLING_HTTP`?"), "{error}");
-    for name in ["STARLING_AUTH_MODE", "STARLING_SECRET", "STARLING_PORT", "STARLING_HTTP_PORT"] {
+    assert!(error_of("STARLING_AUTH_MODE", "enforce").contains("`STARLING_AUTH`?"));
+    assert!(error_of("STARLING_SECRET", "x").contains("`STARLING_CLUSTER_SECRET`?"));
+    for name in ["STARLING_PORT", "STARLING_HTTP_PORT"] {
         assert!(error_of(name, "7070").contains(name));
     }
 }

@@ -63,9 +63,20 @@ async fn an_advertised_address_gets_no_token_in_plain() {
     let known =
         format!("until starling cluster status --json | grep {advertised}; do sleep 0.1; done");
     shell.ok(&known).await;
-    let local = shell.ok("starling top --once --node http://$STARLING_NODE 2>&1").await;
+    let local = shell.ok("starling top --once 2>&1").await;
     assert!(local.contains(ADVICE), "{local}");
-    let written_out =
-        shell.ok(&format!("starling top --once --node http://{advertised} 2>&1")).await;
+    let waited = shell.fails("starling cluster wait").await;
+    assert!(waited.contains(ADVICE), "{waited}");
+    let written_out = shell.ok("starling top --once --node http://$STARLING_NODE 2>&1").await;
     assert!(!written_out.contains(ADVICE), "{written_out}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn errors_say_how_to_pass_a_token_and_never_show_it() {
+    let shell = NodeShell::start().await;
+    let missing = shell.fails("env -u STARLING_TOKEN_FILE starling token list").await;
+    assert!(missing.contains("--token-file") && missing.contains("admin-token"), "{missing}");
+    let misplaced =
+        shell.fails("starling token list --token-file $(cat $STARLING_TOKEN_FILE)").await;
+    assert!(misplaced.contains("not the token") && !misplaced.contains("starling_"), "{misplaced}");
 }

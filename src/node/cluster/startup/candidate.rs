@@ -121,6 +121,9 @@ impl FirstState {
             } else {
                 let names: Vec<String> = addresses.iter().map(ToString::to_string).collect();
                 why = format!("none of {} answers", names.join(", "));
+                if self.runtime.settings.tls.certificate.is_none() {
+                    why += ". If the cluster uses TLS, this node needs `starling cluster invite`";
+                }
             }
             // Wake up as soon as a cluster state arrives. Once a state lists this node, clients' writes wait for this
             // node.

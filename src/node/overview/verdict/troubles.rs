@@ -235,7 +235,7 @@ pub fn too_few_nodes(facts: &Facts) -> Option<Finding> {
     let finding = Finding::new(Severity::Warn, "too-few-nodes", TOO_FEW, act).because(why);
     let command = Some("starling cluster apply --join NAME --yes".into());
     let how = "Start a node with an empty data directory, with `--join`, and without `initial_nodes`. Then add it to the \
-               cluster.";
+               cluster. With TLS, it needs a certificate: see `starling cluster invite`.";
     Some(finding.advise("How", how, command))
 }
 
