@@ -23,7 +23,7 @@ impl Hosts {
         Self(names.into_iter().map(|name| name.trim_suffix('.').to_owned()).collect())
     }
 
-    /// Whether no stranger controls where a host leads. An IPv6 address has no dots, or else it has brackets.
+    /// Whether a host is an IP address, or a name that no stranger can point at this node.
     pub(crate) fn trusts(&self, host: &str) -> bool {
         let name = host.trim_suffix('.');
         let is_below = |domain: &&str| {

@@ -65,7 +65,8 @@ async fn nothing_is_sent_to_an_unproven_listener_if_proofs_are_required() {
 
 #[tokio::test]
 async fn an_overheard_proof_lacks_the_secret_and_works_in_no_other_way() {
-    let (impostor, node) = (Mute::new().await, Node::with(with_secrets(&[OLD])));
+    let impostor = Mute::new().await;
+    let node = Node::with(with_secrets(&[OLD]));
     let transport = HttpTransport::new(with_secrets(&[OLD]), 1);
     transport.require_proof(true);
     let called = spawned(&transport, &impostor.address, "a value");
