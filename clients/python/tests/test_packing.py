@@ -1,13 +1,17 @@
 """Values that are stored with a `Content-Encoding`."""
 
 import gzip
+import zlib
 from typing import Any
 
+import httpx
 import pytest
 
 import starling
 from starling.answers import Answer, Outcome
+from starling.options import Options
 from starling.packing import unpacked
+from starling.raw import send_raw
 from starling.steps import Outgoing
 from starling.values import Bytes, Values
 
@@ -21,6 +25,25 @@ def test_a_value_is_unpacked_only_up_to_the_limit() -> None:
     assert len(unpacked(mebibyte * 64, "gzip")) == 64 << 20
     with pytest.raises(ValueError, match="64 MiB"):
         unpacked(mebibyte * 65, "gzip")
+
+
+def requested(encoding: bytes, body: bytes) -> httpx.Response:
+    world = World(lambda world, outgoing: Answer(200, [(b"content-encoding", encoding)], body))
+    return world.run(send_raw(world.calls.sender, Options(), "GET", "/v1/kv/b/k", {}))
+
+
+def test_request_unpacks_only_up_to_the_limit() -> None:
+    response = requested(b"gzip", OLD)
+    assert (response.text, response.headers["content-encoding"]) == ("old", "gzip")
+    packed = gzip.compress(bytes(65 << 20), compresslevel=1)
+    with pytest.raises(starling.InvalidValue, match="64 MiB") as raised:
+        requested(b"gzip", packed)
+    assert raised.value.data == packed
+
+
+def test_request_leaves_other_encodings_as_they_are() -> None:
+    packed = zlib.compress(b"old")
+    assert requested(b"deflate", packed).read() == packed
 
 
 def encoding_after_update(encoding: bytes, new: bytes) -> str | None:

@@ -3,6 +3,7 @@
 import enum
 import math
 from datetime import date
+from decimal import Decimal
 from typing import Any
 
 import pytest
@@ -43,6 +44,9 @@ def test_tuples_become_lists() -> None:
     [
         math.nan,
         math.inf,
+        Decimal("NaN"),
+        Decimal("sNaN"),
+        Decimal("1e999"),
         date(2026, 12, 20),
         b"bytes",
         {1, 2},
@@ -57,7 +61,9 @@ def test_json_refuses_what_would_change(value: Any) -> None:
         Json().encode(value)
 
 
-@pytest.mark.parametrize("data", [b"", b"hello", b"NaN", b"1e999", b"\xff", b"{} {}"])
+@pytest.mark.parametrize(
+    "data", [b"", b"hello", b"NaN", b"1e999", b"1e-99999999999999999999", b"\xff", b"{} {}"]
+)
 def test_json_refuses_to_read_what_is_none(data: bytes) -> None:
     with pytest.raises(ValueError):
         Json().decode(data)

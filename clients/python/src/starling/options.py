@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import timedelta
+from decimal import Decimal
 from typing import Any, Literal, NamedTuple, TypedDict
 from urllib.parse import quote
 
@@ -13,7 +14,7 @@ type Level = Literal["one", "two", "three", "quorum", "all", "any"]
 type Ttl = str | float | timedelta
 """How long a value lives: seconds as a number, a `timedelta`, or text such as `"30m"` and `"none"`."""
 
-type Scalar = str | int | float | bool | None
+type Scalar = str | int | float | Decimal | bool | None
 """The value of an indexed field. `None` is JSON's `null`."""
 
 LEAST_TTL_SECONDS = 0.001
@@ -72,9 +73,9 @@ class EditOperations(TypedDict, total=False):
 
     `None` also matches a missing field.
     """
-    at_least: Mapping[str, float] | None
+    at_least: Mapping[str, float | Decimal] | None
     """In an exact bucket: the edit fails with `Conflict` if a number of the result is less."""
-    at_most: Mapping[str, float] | None
+    at_most: Mapping[str, float | Decimal] | None
     """In an exact bucket: the edit fails with `Conflict` if a number of the result is greater."""
 
 

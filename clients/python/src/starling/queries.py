@@ -1,8 +1,8 @@
 """Queries of an index, as steps for a driver."""
 
-import json
 import math
 from collections.abc import Mapping, Sequence
+from decimal import Decimal
 from typing import Any
 
 from .answers import Answer
@@ -15,6 +15,7 @@ from .pace import Work
 from .readings import key_in, listed_entry
 from .requests import Request
 from .steps import Steps
+from .values import Json
 
 _MOST_KEYS = 1_000
 
@@ -80,8 +81,8 @@ def _conditions(equal: Sequence[Any], given: Mapping[str, Any]) -> str:
 
 
 def _scalar_json(name: str, value: Any) -> str:
-    if value is not None and not isinstance(value, (str, int, float)):
+    if value is not None and not isinstance(value, (str, int, float, Decimal)):
         raise TypeError(f"{name} is a string, a number, a boolean or None, not a {type(value).__name__}")
     if isinstance(value, float) and not math.isfinite(value):
         raise ValueError(f"{name} is {value}, which JSON can't hold")
-    return json.dumps(value, ensure_ascii=False)
+    return Json().encode(value).decode()

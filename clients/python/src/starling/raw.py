@@ -8,8 +8,11 @@ from urllib.parse import urlencode
 
 import httpx
 
+from .answers import Answer
+from .errors import InvalidValue
 from .keys import encode
 from .options import Options, check_names
+from .packing import is_gzip, unpacked
 from .request_ids import new_request_id
 from .requests import Deadline, Request
 from .sending import Sender
@@ -67,4 +70,16 @@ def send_raw(sender: Sender, options: Options, method: str, path: str, parts: Pa
     answer = yield from sender.send(request, Deadline(seconds, sender.now()))
     # `raise_for_status` needs the response's request.
     asked = httpx.Request(method, f"http://starling{path}")
-    return httpx.Response(answer.status, headers=list(answer.headers), content=answer.body, request=asked)
+    response = httpx.Response(answer.status, content=_content_of(answer, path), request=asked)
+    # Given a `Content-Encoding`, the constructor would unpack the content without a limit.
+    response.headers = httpx.Headers(list(answer.headers))
+    return response
+
+
+def _content_of(answer: Answer, path: str) -> bytes:
+    """Unpacks gzip, and leaves other encodings as they are."""
+    encoding = answer.header(b"content-encoding")
+    try:
+        return unpacked(answer.body, encoding) if is_gzip(encoding) else answer.body
+    except ValueError as error:
+        raise InvalidValue(f"{path} can't be read: {error}", key=path, data=answer.body) from error

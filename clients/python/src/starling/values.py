@@ -4,10 +4,12 @@ import base64
 import copy
 import json
 from collections.abc import Callable, Sequence
+from decimal import Decimal
 from functools import reduce
 from typing import Any, NamedTuple, NoReturn
 
 from .attributes import Attributes
+from .decimals import marked, parse_fraction, unmarked
 from .packing import GZIP_START, is_gzip, is_plain, unpacked
 
 
@@ -54,12 +56,12 @@ class Json(Format[Any]):
     content_type = "application/json"
 
     def encode(self, value: Any) -> bytes:
-        text = _PLAIN.encode(value)
+        text = unmarked(_PLAIN.encode(value))
         check_keys(value)
         try:
             return text.encode()
         except UnicodeEncodeError:  # Lone surrogates can only be escaped.
-            return _ESCAPING.encode(value).encode()
+            return unmarked(_ESCAPING.encode(value)).encode()
 
     def decode(self, data: bytes) -> Any:
         try:
@@ -152,10 +154,12 @@ def is_in(part: object, value: object) -> bool:
         return any(is_in(part, item) for item in value)
     if isinstance(part, bool) or isinstance(value, bool):
         return False  # There is only one `True`, but to Python it equals 1.
-    return isinstance(part, (str, bytes, int, float)) and part == value
+    return isinstance(part, (str, bytes, int, float, Decimal)) and part == value
 
 
-def _refuse(value: Any) -> NoReturn:
+def _encode_other(value: Any) -> str:
+    if isinstance(value, Decimal):
+        return marked(value)
     kind = type(value).__name__
     raise TypeError(
         f"JSON has no {kind}: store {value!r} as text or a number, or give db.json an encode and a decode"
@@ -166,16 +170,9 @@ def _refuse_constant(name: str) -> NoReturn:
     raise ValueError(f"{name} is not JSON")
 
 
-def _parse_float(text: str) -> float:
-    number = float(text)
-    if number in (float("inf"), float("-inf")):
-        raise ValueError(f"{text} is too large for a float")
-    return number
-
-
-_PLAIN = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_refuse)
-_ESCAPING = json.JSONEncoder(allow_nan=False, separators=(",", ":"))
-_DECODER = json.JSONDecoder(parse_float=_parse_float, parse_constant=_refuse_constant)
+_PLAIN = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_encode_other)
+_ESCAPING = json.JSONEncoder(allow_nan=False, separators=(",", ":"), default=_encode_other)
+_DECODER = json.JSONDecoder(parse_float=parse_fraction, parse_constant=_refuse_constant)
 
 
 class Values[T]:
