@@ -9,6 +9,7 @@ import { allUnpacked } from "./packing.js";
 import { begin, encode, sendBatch } from "./scope.js";
 import { fromListed } from "./seen.js";
 import { bytesOf } from "./values/codec.js";
+import { keepIntegers } from "./values/json.js";
 import { conditionOf, needsValue, unchanged } from "./writing.js";
 /** Collects the operations of an atomic batch. Nothing is sent before `commit`. */
 export class Atomic {
@@ -92,7 +93,9 @@ export class Atomic {
             ...(id ? { id } : {}),
         };
         const batch = { bucket: kind.bucket, operations: planned, isAtomic: true };
-        const results = resultsOf(await sendBatch(this.scope, batch, request, task));
+        // A reviver slows parsing down, and only counters need one.
+        const reviver = planned.some(({ edit }) => edit?.incremented.length) ? keepIntegers : undefined;
+        const results = resultsOf(await sendBatch(this.scope, batch, request, task), reviver);
         const failure = { requestId: id, maybeApplied: id !== undefined };
         const fromNoNode = (fault) => new Refused(`${task.label}: ${fault}; is there a proxy?`, failure);
         if (results.length !== planned.length) {
@@ -102,7 +105,7 @@ export class Atomic {
             transport.logHint(result);
         const seen = await allUnpacked(planned.map(({ key }, at) => fromListed(results[at] ?? {}, key)));
         return planned.map((one, at) => {
-            const counters = one.edit ? countersIn(results[at], one.edit) : {};
+            const counters = one.edit ? countersIn(results[at], one.edit, one.key) : {};
             if (!counters)
                 throw fromNoNode(`no counters for the edit of ${one.key}`);
             // A copy would lose a `value` that throws when it is read.

@@ -1,6 +1,6 @@
 import type { Answer } from "./core/answer.js";
 import { type Key } from "./keys.js";
-import { type Listed } from "./seen.js";
+import { type Listed, type Reviver } from "./seen.js";
 /** An operation on one key. */
 export interface Operation {
     readonly key: string;
@@ -36,4 +36,4 @@ export declare function withToken({ key, json }: Operation, token: string): Oper
 /** The body of a request. */
 export declare function bodyOf({ operations, isAtomic }: Batch): string;
 /** Empty for a response that does not come from a node. */
-export declare function resultsOf(answer: Answer): readonly (Result & Listed)[];
+export declare function resultsOf(answer: Answer, reviver?: Reviver): readonly (Result & Listed)[];

@@ -51,9 +51,9 @@ export function bodyOf({ operations, isAtomic }) {
     return `{${isAtomic ? '"atomic":true,' : ""}"operations":[${all}]}`;
 }
 /** Empty for a response that does not come from a node. */
-export function resultsOf(answer) {
+export function resultsOf(answer, reviver) {
     try {
-        return parseJson(answer).results ?? [];
+        return parseJson(answer, reviver).results ?? [];
     }
     catch {
         return [];

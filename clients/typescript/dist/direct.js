@@ -1,6 +1,7 @@
 // Sends requests with the module `http` of Node.js, which takes a fraction of the processor time of its `fetch`. This
 // file imports no module of Node.js and none of its types, so that bundlers for browsers accept it.
 import { hasDefaultDispatcher, isFetchBuiltIn } from "./dispatcher.js";
+import { invalidAs, joined, MOST_UNPACKED_BYTES, TOO_LARGE } from "./packing.js";
 /** Nodes close idle connections after 75 s. The client stops using them earlier, to avoid a race. */
 const AGENT = { keepAlive: true, timeout: 60_000, maxFreeSockets: 32 };
 const utf8 = new TextEncoder();
@@ -73,33 +74,29 @@ class IncomingHeaders {
             take(String(this.all[name]), name);
     }
 }
-/** Copies the parts, because they are views of buffers that hold other data too. */
-function joined(parts) {
-    const whole = new Uint8Array(parts.reduce((bytes, part) => bytes + part.length, 0));
-    let at = 0;
-    for (const part of parts) {
-        whole.set(part, at);
-        at += part.length;
-    }
-    return whole;
-}
 /** Unpacks a body as `fetch` does: with all of its codings, or with none if one is unknown. */
 async function decoded(zlib, answer, codings) {
     let body = answer.body;
     for (const coding of codings.toLowerCase().split(",").reverse()) {
-        const name = functionOf(coding.trim(), body);
-        const unpack = zlib[name];
+        const unpack = zlib[functionOf(coding.trim(), body)];
         if (!unpack)
             return answer;
-        const plain = await new Promise((resolve) => {
-            unpack(body, (error, result) => resolve(error ? undefined : result));
-        });
-        // A damaged value is no failure of its node.
-        if (!plain)
-            return { ...answer, isStillEncoded: true };
-        body = plain;
+        try {
+            body = await unpackToLimit(unpack, body);
+        }
+        catch (error) {
+            // A damaged or large value is no failure of its node.
+            const isLarge = error.code === "ERR_BUFFER_TOO_LARGE";
+            return { ...answer, fault: isLarge ? TOO_LARGE : invalidAs(codings, error) };
+        }
     }
     return { ...answer, body: joined([body]) };
+}
+function unpackToLimit(unpack, packed) {
+    const limit = { maxOutputLength: MOST_UNPACKED_BYTES };
+    return new Promise((resolve, reject) => {
+        unpack(packed, limit, (error, plain) => (error ? reject(error) : resolve(plain)));
+    });
 }
 function functionOf(coding, [first = 0]) {
     if (coding === "gzip" || coding === "x-gzip")

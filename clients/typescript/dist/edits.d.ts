@@ -22,7 +22,7 @@ export interface Edit {
     /** In an exact bucket: the edit fails with a `Conflict` if a number of the result is greater. */
     readonly at_most?: ByPath<number | undefined> | undefined;
 }
-/** The incremented numbers, by their paths. Numbers beyond 2^53 are rounded. */
+/** The incremented numbers, by their paths. Reading one beyond 2^53 throws `InvalidValue`, although the edit was applied. */
 export type Counters = ByPath<number>;
 /** An edit that is ready to be sent. */
 export interface EncodedEdit {
@@ -35,7 +35,7 @@ export interface EncodedEdit {
 /** Encodes an edit. Throws a `TypeError` for a wrong one. */
 export declare function encodeEdit(edit: Edit): EncodedEdit;
 /** Reads the counters of a response. Returns `undefined` if the response can't come from a node. */
-export declare function countersIn(response: unknown, { incremented }: EncodedEdit): Counters | undefined;
+export declare function countersIn(response: unknown, { incremented }: EncodedEdit, key: string): Counters | undefined;
 /**
  * Sends an edit, and releases its sender's name only if the first try has settled it. Otherwise a try may still be under
  * way, and the nodes need the receipt to count it once.

@@ -1,10 +1,11 @@
 // Edits: changes of parts of a JSON object, which need no read.
 import { describeForeign } from "./core/answer.js";
-import { Conflict, Refused } from "./errors.js";
-import { keyPath } from "./keys.js";
+import { Conflict, InvalidValue, Refused } from "./errors.js";
+import { keyPath, keyText } from "./keys.js";
 import { send } from "./scope.js";
 import { parseJson } from "./seen.js";
-import { writeJson } from "./values/json.js";
+import { bytesOf } from "./values/codec.js";
+import { keepIntegers, writeJson } from "./values/json.js";
 import { conditionOf, conflictTextOf } from "./writing.js";
 const OPERATIONS = ["increment", "add", "remove", "set", "delete", "expect", "at_least", "at_most"];
 /** Encodes an edit. Throws a `TypeError` for a wrong one. */
@@ -38,11 +39,24 @@ export function encodeEdit(edit) {
     };
 }
 /** Reads the counters of a response. Returns `undefined` if the response can't come from a node. */
-export function countersIn(response, { incremented }) {
+export function countersIn(response, { incremented }, key) {
     const counters = response?.counters;
-    if (!isObject(counters) || !Object.values(counters).every(Number.isInteger))
+    if (!isObject(counters) || !incremented.every((path) => path in counters))
         return undefined;
-    return incremented.every((path) => path in counters) ? counters : undefined;
+    for (const [path, number] of Object.entries(counters)) {
+        if (typeof number === "bigint") {
+            // The edit has succeeded, so only a program that uses this number gets an error.
+            Object.defineProperty(counters, path, { get: () => refuseCounter(key, path, number) });
+        }
+        else if (!Number.isSafeInteger(number)) {
+            return undefined;
+        }
+    }
+    return counters;
+}
+function refuseCounter(key, path, number) {
+    const message = `the edit of ${key} was applied, so don't repeat it. But ${path} is now ${number}, which JavaScript would round`;
+    throw new InvalidValue(message, key, bytesOf(String(number)), { maybeApplied: true });
 }
 /**
  * Sends an edit, and releases its sender's name only if the first try has settled it. Otherwise a try may still be under
@@ -91,7 +105,7 @@ export async function sendEdit(scope, task, what) {
         throw error;
     });
     const response = responseOf(answer);
-    const counters = countersIn(response, edit);
+    const counters = countersIn(response, edit, keyText(key));
     if (!response || counters === undefined) {
         const failure = { status: answer.status, requestId: id, maybeApplied: true };
         throw new Refused(`${task.label}: ${describeForeign(answer)}`, failure);
@@ -102,7 +116,7 @@ export async function sendEdit(scope, task, what) {
 }
 function responseOf(answer) {
     try {
-        return answer.status === 200 ? parseJson(answer) : undefined;
+        return answer.status === 200 ? parseJson(answer, keepIntegers) : undefined;
     }
     catch {
         return undefined;

@@ -69,14 +69,17 @@ export declare class Siblings<T = unknown> extends StarlingError {
     /** The entry that was read. Choose one of `entry.siblings`, and put it with `replaces: entry`. */
     entry: Entry<unknown, T>);
 }
-/** The key has a value that the bucket can't read, such as plain text in a bucket of JSON. */
+/**
+ * The key has a value that the bucket can't read, such as plain text in a bucket of JSON. With `maybeApplied`, an edit was
+ * applied, and its counter is beyond 2^53.
+ */
 export declare class InvalidValue extends StarlingError {
     readonly key: string;
-    /** The value as it is stored. */
+    /** The value as it is stored, or the digits of the counter. */
     readonly data: Uint8Array;
     name: string;
     constructor(message: string, key: string, 
-    /** The value as it is stored. */
+    /** The value as it is stored, or the digits of the counter. */
     data: Uint8Array, failure?: Failure);
 }
 /** Some of many keys have failed; all others were done. */

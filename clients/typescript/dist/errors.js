@@ -71,13 +71,16 @@ export class Siblings extends StarlingError {
         this.entry = entry;
     }
 }
-/** The key has a value that the bucket can't read, such as plain text in a bucket of JSON. */
+/**
+ * The key has a value that the bucket can't read, such as plain text in a bucket of JSON. With `maybeApplied`, an edit was
+ * applied, and its counter is beyond 2^53.
+ */
 export class InvalidValue extends StarlingError {
     key;
     data;
     name = "InvalidValue";
     constructor(message, key, 
-    /** The value as it is stored. */
+    /** The value as it is stored, or the digits of the counter. */
     data, failure = {}) {
         super(message, failure);
         this.key = key;

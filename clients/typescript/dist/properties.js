@@ -4,6 +4,7 @@ import { Refused } from "./errors.js";
 import { UNITS_MS } from "./options.js";
 import { beginWithAllNodes } from "./scope.js";
 import { parseJson } from "./seen.js";
+import { writeJson } from "./values/json.js";
 export const LONGEST_TTL_MS = 3_650 * UNITS_MS.d;
 const DURATION_PART = /(\d+(?:\.\d+)?)(ms|s|m|h|d)/g;
 /** Nodes may omit these properties at these values. Other properties default to node settings. */
@@ -26,7 +27,7 @@ export async function configure(scope, properties, options) {
         path: `/v1/buckets/${kind.bucket}`,
         parameters: {},
         headers: { "Content-Type": "application/json" },
-        body: JSON.stringify(patch),
+        body: writeJson(patch),
         id: transport.world.id(),
     };
     let current;

@@ -1,4 +1,5 @@
 // Requests to the rest of the API, to whichever node answers.
+import { InvalidValue } from "./errors.js";
 import { begin } from "./scope.js";
 import { writeJson } from "./values/json.js";
 const READING = new Set(["GET", "HEAD"]);
@@ -37,6 +38,8 @@ export async function request(origin, method, path, options) {
         // A repeated POST may be done twice, except an edit, which has an `Idempotency-Key`.
         isOnce: verb === "POST" && !KEYS.test(path),
     }, task);
+    if (answer.fault)
+        throw new InvalidValue(`${path} can't be read: ${answer.fault}`, path, answer.body);
     const headers = new Headers();
     answer.headers.forEach((value, name) => {
         headers.append(name, value);

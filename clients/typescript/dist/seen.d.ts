@@ -25,7 +25,7 @@ export interface Stored {
     /** Set where the bytes are still encoded. `fetch` decodes the value of a key that has just one. */
     readonly contentEncoding?: string | null | undefined;
     /** Why the bytes could not be unpacked. */
-    readonly fault?: string;
+    readonly fault?: string | undefined;
 }
 /** One of several versions, in JSON. */
 interface Version {
@@ -60,6 +60,8 @@ export declare function fromAnswer(key: string, answer: Answer): Seen;
 export declare function fromListed(listed: Listed, key?: string): Seen;
 /** The key that a list names. */
 export declare function keyOf(listed: Listed): string;
+/** The second argument of `JSON.parse`. */
+export type Reviver = (name: string, value: unknown) => unknown;
 /** Parses a JSON body. A web server may have responded with 200 and an HTML page instead. */
-export declare function parseJson<T>(answer: Answer): T;
+export declare function parseJson<T>(answer: Answer, reviver?: Reviver): T;
 export {};

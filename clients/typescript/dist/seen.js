@@ -37,10 +37,7 @@ export function fromAnswer(key, answer) {
         const attributes = attributesIn(answer.headers);
         const modified = header("Last-Modified");
         const encoding = header("Content-Encoding");
-        const value = {
-            bytes: answer.body,
-            contentEncoding: answer.isStillEncoded ? encoding : undefined,
-        };
+        const value = { bytes: answer.body, fault: answer.fault };
         const rareEncoding = encoding === undefined || USUAL_ENCODING.test(encoding) ? undefined : encoding;
         return Object.assign(seen, {
             attributes,
@@ -83,9 +80,9 @@ export function keyOf(listed) {
     return (listed.key ?? keyText(Uint8Array.fromBase64(listed.key64 ?? "", { alphabet: "base64url" })));
 }
 /** Parses a JSON body. A web server may have responded with 200 and an HTML page instead. */
-export function parseJson(answer) {
+export function parseJson(answer, reviver) {
     try {
-        return JSON.parse(utf8.decode(answer.body));
+        return JSON.parse(utf8.decode(answer.body), reviver);
     }
     catch (cause) {
         const message = `the answer is not JSON: ${describeForeign(answer)}`;

@@ -19,7 +19,21 @@ export interface AnswerHeaders {
 export interface FetchAnswer {
     readonly status: number;
     readonly headers: AnswerHeaders;
+    /** Read in place of `arrayBuffer` if the response may be compressed, so that unpacking stops at the limit. */
+    readonly body?: ByteStream | null;
     arrayBuffer(): Promise<ArrayBuffer>;
+}
+/** The part of a `ReadableStream` that is used. */
+export interface ByteStream {
+    getReader(): {
+        read(): Promise<{
+            readonly done: true;
+        } | {
+            readonly done: false;
+            readonly value: Uint8Array;
+        }>;
+        cancel(): Promise<void>;
+    };
 }
 /** The part of `navigator.locks` that is used. Programs for Node may have no types of the DOM. */
 export interface Locks {

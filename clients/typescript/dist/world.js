@@ -1,12 +1,14 @@
 // The client's environment. Tests substitute a fake clock.
+import { fetchInDeno } from "./deno.js";
 import { directWay } from "./direct.js";
 const ID_BYTES = 16;
 /** The world of a browser or of Node. */
 export function realWorld(fetch) {
+    const chosen = fetch ?? ("Deno" in globalThis ? fetchInDeno : undefined);
     return {
         // Look up the global `fetch` on each call, because frameworks replace it. Browsers reject calling it as a method.
-        fetch: (url, init) => (fetch ?? globalThis.fetch)(url, init),
-        direct: fetch === undefined && isNode() ? directWay() : undefined,
+        fetch: (url, init) => (chosen ?? globalThis.fetch)(url, init),
+        direct: chosen === undefined && isNode() ? directWay() : undefined,
         browser: isNode()
             ? undefined
             : { origin: globalThis.origin, locks: globalThis.navigator?.locks },

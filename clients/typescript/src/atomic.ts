@@ -19,6 +19,7 @@ import { allUnpacked } from "./packing.js";
 import { begin, encode, type Scope, sendBatch } from "./scope.js";
 import { fromListed, type Seen } from "./seen.js";
 import { bytesOf, type Encoded } from "./values/codec.js";
+import { keepIntegers } from "./values/json.js";
 import { type Condition, conditionOf, needsValue, unchanged } from "./writing.js";
 
 /** The entry of an operation. `counters` is empty, except after an edit with increments. An edit's entry has no `value`. */
@@ -142,7 +143,9 @@ export class Atomic<T extends V, V = T> {
       ...(id ? { id } : {}),
     };
     const batch = { bucket: kind.bucket, operations: planned, isAtomic: true };
-    const results = resultsOf(await sendBatch(this.scope, batch, request, task));
+    // A reviver slows parsing down, and only counters need one.
+    const reviver = planned.some(({ edit }) => edit?.incremented.length) ? keepIntegers : undefined;
+    const results = resultsOf(await sendBatch(this.scope, batch, request, task), reviver);
     const failure = { requestId: id, maybeApplied: id !== undefined };
     const fromNoNode = (fault: string) =>
       new Refused(`${task.label}: ${fault}; is there a proxy?`, failure);
@@ -154,7 +157,7 @@ export class Atomic<T extends V, V = T> {
       planned.map(({ key }, at) => fromListed(results[at] ?? {}, key)),
     );
     return planned.map((one, at) => {
-      const counters = one.edit ? countersIn(results[at], one.edit) : {};
+      const counters = one.edit ? countersIn(results[at], one.edit, one.key) : {};
       if (!counters) throw fromNoNode(`no counters for the edit of ${one.key}`);
       // A copy would lose a `value` that throws when it is read.
       return Object.assign(this.entry(one, seen[at] as Seen), { counters });

@@ -2,7 +2,7 @@
 
 import type { Answer } from "./core/answer.js";
 import { checkKey, type Key, key64, keyText } from "./keys.js";
-import { type Listed, parseJson } from "./seen.js";
+import { type Listed, parseJson, type Reviver } from "./seen.js";
 
 const MOST_OPERATIONS = 1_000;
 const MOST_BYTES = 16 * 1024 * 1024;
@@ -92,9 +92,9 @@ export function bodyOf({ operations, isAtomic }: Batch): string {
 }
 
 /** Empty for a response that does not come from a node. */
-export function resultsOf(answer: Answer): readonly (Result & Listed)[] {
+export function resultsOf(answer: Answer, reviver?: Reviver): readonly (Result & Listed)[] {
   try {
-    return parseJson<{ results?: readonly (Result & Listed)[] }>(answer).results ?? [];
+    return parseJson<{ results?: readonly (Result & Listed)[] }>(answer, reviver).results ?? [];
   } catch {
     return [];
   }

@@ -3,6 +3,7 @@
 
 import type { Answer } from "./core/answer.js";
 import { hasDefaultDispatcher, isFetchBuiltIn } from "./dispatcher.js";
+import { invalidAs, joined, MOST_UNPACKED_BYTES, TOO_LARGE } from "./packing.js";
 import type { AnswerHeaders, FetchInit } from "./world.js";
 
 /** A request without its URL. */
@@ -30,7 +31,11 @@ interface Http {
   request(options: object): Emitter & { end(body?: Uint8Array): void; destroy(): void };
 }
 
-type Unpack = (packed: Uint8Array, done: (error: unknown, plain: Uint8Array) => void) => void;
+type Unpack = (
+  packed: Uint8Array,
+  options: { readonly maxOutputLength: number },
+  done: (error: unknown, plain: Uint8Array) => void,
+) => void;
 
 /** The used part of `node:zlib`. */
 type Zlib = Readonly<Record<string, Unpack | undefined>>;
@@ -123,32 +128,28 @@ class IncomingHeaders implements AnswerHeaders {
   }
 }
 
-/** Copies the parts, because they are views of buffers that hold other data too. */
-function joined(parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
-  const whole = new Uint8Array(parts.reduce((bytes, part) => bytes + part.length, 0));
-  let at = 0;
-  for (const part of parts) {
-    whole.set(part, at);
-    at += part.length;
-  }
-  return whole;
-}
-
 /** Unpacks a body as `fetch` does: with all of its codings, or with none if one is unknown. */
 async function decoded(zlib: Zlib, answer: Answer, codings: string): Promise<Answer> {
   let body: Uint8Array = answer.body;
   for (const coding of codings.toLowerCase().split(",").reverse()) {
-    const name = functionOf(coding.trim(), body);
-    const unpack = zlib[name];
+    const unpack = zlib[functionOf(coding.trim(), body)];
     if (!unpack) return answer;
-    const plain = await new Promise<Uint8Array | undefined>((resolve) => {
-      unpack(body, (error, result) => resolve(error ? undefined : result));
-    });
-    // A damaged value is no failure of its node.
-    if (!plain) return { ...answer, isStillEncoded: true };
-    body = plain;
+    try {
+      body = await unpackToLimit(unpack, body);
+    } catch (error) {
+      // A damaged or large value is no failure of its node.
+      const isLarge = (error as { code?: string }).code === "ERR_BUFFER_TOO_LARGE";
+      return { ...answer, fault: isLarge ? TOO_LARGE : invalidAs(codings, error) };
+    }
   }
   return { ...answer, body: joined([body]) };
+}
+
+function unpackToLimit(unpack: Unpack, packed: Uint8Array): Promise<Uint8Array> {
+  const limit = { maxOutputLength: MOST_UNPACKED_BYTES };
+  return new Promise((resolve, reject) => {
+    unpack(packed, limit, (error, plain) => (error ? reject(error) : resolve(plain)));
+  });
 }
 
 function functionOf(coding: string, [first = 0]: Uint8Array): string {

@@ -2,12 +2,13 @@
 
 import { type Answer, describeForeign } from "./core/answer.js";
 import type { Task } from "./core/task.js";
-import { Conflict, Refused } from "./errors.js";
-import { type Key, keyPath } from "./keys.js";
+import { Conflict, InvalidValue, Refused } from "./errors.js";
+import { type Key, keyPath, keyText } from "./keys.js";
 import type { EditOptions } from "./options.js";
 import { type Scope, send } from "./scope.js";
 import { parseJson } from "./seen.js";
-import { writeJson } from "./values/json.js";
+import { bytesOf } from "./values/codec.js";
+import { keepIntegers, writeJson } from "./values/json.js";
 import { conditionOf, conflictTextOf } from "./writing.js";
 
 type ByPath<T> = Readonly<Record<string, T>>;
@@ -32,7 +33,7 @@ export interface Edit {
   readonly at_most?: ByPath<number | undefined> | undefined;
 }
 
-/** The incremented numbers, by their paths. Numbers beyond 2^53 are rounded. */
+/** The incremented numbers, by their paths. Reading one beyond 2^53 throws `InvalidValue`, although the edit was applied. */
 export type Counters = ByPath<number>;
 
 /** An edit that is ready to be sent. */
@@ -79,10 +80,27 @@ export function encodeEdit(edit: Edit): EncodedEdit {
 }
 
 /** Reads the counters of a response. Returns `undefined` if the response can't come from a node. */
-export function countersIn(response: unknown, { incremented }: EncodedEdit): Counters | undefined {
+export function countersIn(
+  response: unknown,
+  { incremented }: EncodedEdit,
+  key: string,
+): Counters | undefined {
   const counters = (response as { counters?: Counters } | null | undefined)?.counters;
-  if (!isObject(counters) || !Object.values(counters).every(Number.isInteger)) return undefined;
-  return incremented.every((path) => path in counters) ? counters : undefined;
+  if (!isObject(counters) || !incremented.every((path) => path in counters)) return undefined;
+  for (const [path, number] of Object.entries<unknown>(counters)) {
+    if (typeof number === "bigint") {
+      // The edit has succeeded, so only a program that uses this number gets an error.
+      Object.defineProperty(counters, path, { get: () => refuseCounter(key, path, number) });
+    } else if (!Number.isSafeInteger(number)) {
+      return undefined;
+    }
+  }
+  return counters;
+}
+
+function refuseCounter(key: string, path: string, number: bigint): never {
+  const message = `the edit of ${key} was applied, so don't repeat it. But ${path} is now ${number}, which JavaScript would round`;
+  throw new InvalidValue(message, key, bytesOf(String(number)), { maybeApplied: true });
 }
 
 /**
@@ -134,7 +152,7 @@ export async function sendEdit<T, V>(
     throw error;
   });
   const response = responseOf(answer);
-  const counters = countersIn(response, edit);
+  const counters = countersIn(response, edit, keyText(key));
   if (!response || counters === undefined) {
     const failure = { status: answer.status, requestId: id, maybeApplied: true };
     throw new Refused(`${task.label}: ${describeForeign(answer)}`, failure);
@@ -146,7 +164,7 @@ export async function sendEdit<T, V>(
 
 function responseOf(answer: Answer): { readonly hint?: string } | undefined {
   try {
-    return answer.status === 200 ? parseJson(answer) : undefined;
+    return answer.status === 200 ? parseJson(answer, keepIntegers) : undefined;
   } catch {
     return undefined;
   }

@@ -104,14 +104,17 @@ export class Siblings<T = unknown> extends StarlingError {
   }
 }
 
-/** The key has a value that the bucket can't read, such as plain text in a bucket of JSON. */
+/**
+ * The key has a value that the bucket can't read, such as plain text in a bucket of JSON. With `maybeApplied`, an edit was
+ * applied, and its counter is beyond 2^53.
+ */
 export class InvalidValue extends StarlingError {
   override name = "InvalidValue";
 
   constructor(
     message: string,
     readonly key: string,
-    /** The value as it is stored. */
+    /** The value as it is stored, or the digits of the counter. */
     readonly data: Uint8Array,
     failure: Failure = {},
   ) {

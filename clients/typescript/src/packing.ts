@@ -2,9 +2,12 @@
 
 import type { Seen, Stored } from "./seen.js";
 import { messageOf } from "./values/codec.js";
+import type { ByteStream } from "./world.js";
 
 /** A small value can unpack to gigabytes. */
-const MOST_UNPACKED_BYTES = 64 * 2 ** 20;
+export const MOST_UNPACKED_BYTES = 64 * 2 ** 20;
+/** The fault of a value that exceeds the limit. */
+export const TOO_LARGE = "it unpacks to more than 64 MiB";
 const GZIP = /^(x-)?gzip$/i;
 
 /** Unpacks the gzipped values of a key. A value that can't be unpacked gets a `fault`. */
@@ -27,20 +30,44 @@ function isGzipped({ contentEncoding }: Stored): boolean {
 async function unpack(stored: Stored): Promise<Stored> {
   if (!isGzipped(stored)) return stored;
   const packed = new Blob([stored.bytes as Uint8Array<ArrayBuffer>]).stream();
-  const reader = packed.pipeThrough(new DecompressionStream("gzip")).getReader();
-  const parts: Uint8Array<ArrayBuffer>[] = [];
-  let bytes = 0;
   try {
-    for (let part = await reader.read(); !part.done; part = await reader.read()) {
-      bytes += part.value.length;
-      if (bytes > MOST_UNPACKED_BYTES) {
-        await reader.cancel();
-        return { ...stored, fault: "it unpacks to more than 64 MiB" };
-      }
-      parts.push(part.value);
-    }
+    const bytes = await readToLimit(packed.pipeThrough(new DecompressionStream("gzip")));
+    return bytes ? { bytes } : { ...stored, fault: TOO_LARGE };
   } catch (error) {
-    return { ...stored, fault: `it is not valid gzip (${messageOf(error)})` };
+    return { ...stored, fault: invalidAs("gzip", error) };
   }
-  return { bytes: new Uint8Array(await new Blob(parts).arrayBuffer()) };
+}
+
+/** The fault of bytes that don't have their encoding. */
+export function invalidAs(encoding: string, error: unknown): string {
+  return `it is not valid ${encoding} (${messageOf(error)})`;
+}
+
+/** Reads a stream that is being unpacked. Cancels it and returns `undefined` if it exceeds the limit. */
+export async function readToLimit(
+  stream: ByteStream,
+): Promise<Uint8Array<ArrayBuffer> | undefined> {
+  const reader = stream.getReader();
+  const parts: Uint8Array[] = [];
+  let bytes = 0;
+  for (let part = await reader.read(); !part.done; part = await reader.read()) {
+    bytes += part.value.length;
+    if (bytes > MOST_UNPACKED_BYTES) {
+      await reader.cancel();
+      return undefined;
+    }
+    parts.push(part.value);
+  }
+  return joined(parts);
+}
+
+/** Copies the parts, because they are views of buffers that hold other data too. */
+export function joined(parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
+  const whole = new Uint8Array(parts.reduce((bytes, part) => bytes + part.length, 0));
+  let at = 0;
+  for (const part of parts) {
+    whole.set(part, at);
+    at += part.length;
+  }
+  return whole;
 }

@@ -5,6 +5,7 @@ import { Refused } from "./errors.js";
 import { type Patience, UNITS_MS } from "./options.js";
 import { beginWithAllNodes, type Scope } from "./scope.js";
 import { parseJson } from "./seen.js";
+import { writeJson } from "./values/json.js";
 
 export const LONGEST_TTL_MS = 3_650 * UNITS_MS.d;
 const DURATION_PART = /(\d+(?:\.\d+)?)(ms|s|m|h|d)/g;
@@ -78,7 +79,7 @@ export async function configure<T, V>(
     path: `/v1/buckets/${kind.bucket}`,
     parameters: {},
     headers: { "Content-Type": "application/json" },
-    body: JSON.stringify(patch),
+    body: writeJson(patch),
     id: transport.world.id(),
   };
   let current: Properties;

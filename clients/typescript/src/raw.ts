@@ -1,5 +1,6 @@
 // Requests to the rest of the API, to whichever node answers.
 
+import { InvalidValue } from "./errors.js";
 import type { CallOptions } from "./options.js";
 import { begin, type Origin } from "./scope.js";
 import { writeJson } from "./values/json.js";
@@ -63,6 +64,8 @@ export async function request(
     },
     task,
   );
+  if (answer.fault)
+    throw new InvalidValue(`${path} can't be read: ${answer.fault}`, path, answer.body);
   const headers = new Headers();
   answer.headers.forEach((value, name) => {
     headers.append(name, value);

@@ -35,7 +35,7 @@ export interface Stored {
   /** Set where the bytes are still encoded. `fetch` decodes the value of a key that has just one. */
   readonly contentEncoding?: string | null | undefined;
   /** Why the bytes could not be unpacked. */
-  readonly fault?: string;
+  readonly fault?: string | undefined;
 }
 
 /** One of several versions, in JSON. */
@@ -96,10 +96,7 @@ export function fromAnswer(key: string, answer: Answer): Seen {
     const attributes = attributesIn(answer.headers);
     const modified = header("Last-Modified");
     const encoding = header("Content-Encoding");
-    const value = {
-      bytes: answer.body,
-      contentEncoding: answer.isStillEncoded ? encoding : undefined,
-    };
+    const value = { bytes: answer.body, fault: answer.fault };
     const rareEncoding =
       encoding === undefined || USUAL_ENCODING.test(encoding) ? undefined : encoding;
     return Object.assign(seen, {
@@ -147,10 +144,13 @@ export function keyOf(listed: Listed): string {
   );
 }
 
+/** The second argument of `JSON.parse`. */
+export type Reviver = (name: string, value: unknown) => unknown;
+
 /** Parses a JSON body. A web server may have responded with 200 and an HTML page instead. */
-export function parseJson<T>(answer: Answer): T {
+export function parseJson<T>(answer: Answer, reviver?: Reviver): T {
   try {
-    return JSON.parse(utf8.decode(answer.body)) as T;
+    return JSON.parse(utf8.decode(answer.body), reviver) as T;
   } catch (cause) {
     const message = `the answer is not JSON: ${describeForeign(answer)}`;
     throw new Refused(message, { status: answer.status, cause });

@@ -1,5 +1,6 @@
 // The client's environment. Tests substitute a fake clock.
 
+import { fetchInDeno } from "./deno.js";
 import { type Direct, directWay } from "./direct.js";
 
 /** The part of `fetch` that is used. */
@@ -25,7 +26,17 @@ export interface AnswerHeaders {
 export interface FetchAnswer {
   readonly status: number;
   readonly headers: AnswerHeaders;
+  /** Read in place of `arrayBuffer` if the response may be compressed, so that unpacking stops at the limit. */
+  readonly body?: ByteStream | null;
   arrayBuffer(): Promise<ArrayBuffer>;
+}
+
+/** The part of a `ReadableStream` that is used. */
+export interface ByteStream {
+  getReader(): {
+    read(): Promise<{ readonly done: true } | { readonly done: false; readonly value: Uint8Array }>;
+    cancel(): Promise<void>;
+  };
 }
 
 /** The part of `navigator.locks` that is used. Programs for Node may have no types of the DOM. */
@@ -64,10 +75,11 @@ const ID_BYTES = 16;
 
 /** The world of a browser or of Node. */
 export function realWorld(fetch: Fetch | undefined): World {
+  const chosen = fetch ?? ("Deno" in globalThis ? fetchInDeno : undefined);
   return {
     // Look up the global `fetch` on each call, because frameworks replace it. Browsers reject calling it as a method.
-    fetch: (url, init) => (fetch ?? globalThis.fetch)(url, init),
-    direct: fetch === undefined && isNode() ? directWay() : undefined,
+    fetch: (url, init) => (chosen ?? globalThis.fetch)(url, init),
+    direct: chosen === undefined && isNode() ? directWay() : undefined,
     browser: isNode()
       ? undefined
       : { origin: globalThis.origin, locks: globalThis.navigator?.locks },

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import {
   brotliCompressSync,
+  constants,
   deflateRawSync,
   deflateSync,
   gzipSync,
@@ -13,6 +14,9 @@ import { Client, InvalidValue } from "starling-client";
 import { type Received, type ScriptedAnswer, Servers } from "./support/servers.ts";
 
 const patient = { timeout: "2m", log: {} } as const;
+const { BROTLI_PARAM_QUALITY } = constants;
+const LIMIT = 64 << 20;
+const TOO_LARGE = { name: "InvalidValue", message: /unpacks to more than 64 MiB/ };
 
 interface Scene {
   readonly url: string;
@@ -104,6 +108,39 @@ for (const coding of ["gzip", "br", "zstd"]) {
       assert.equal(requests.length, 2);
     }));
 }
+
+for (const [coding, pack] of [
+  ["gzip", gzipSync],
+  ["deflate", deflateSync],
+  ["br", (plain: Buffer) => brotliCompressSync(plain, { params: { [BROTLI_PARAM_QUALITY]: 1 } })],
+  ["zstd", zstdCompressSync],
+] as const) {
+  test(`a value with the encoding ${coding} is unpacked only up to the limit`, () =>
+    serving(packedAs(coding, pack(Buffer.alloc(LIMIT + 1))), async ({ db, url, requests }) => {
+      for (const client of [db, new Client(url, { ...patient, fetch })]) {
+        await assert.rejects(client.bytes("b").get("a"), TOO_LARGE);
+        await assert.rejects(client.request("GET", "/v1/kv/b/a"), TOO_LARGE);
+      }
+      assert.equal(requests.length, 4);
+    }));
+}
+
+test("a value may unpack to exactly the limit", () =>
+  serving(packedAs("gzip", gzipSync(Buffer.alloc(LIMIT))), async ({ db, url }) => {
+    for (const client of [db, new Client(url, { ...patient, fetch })]) {
+      assert.equal((await client.bytes("b").value("a"))?.length, LIMIT);
+    }
+  }));
+
+test("the limit holds if fetch hides the encoding, and not for a plain value", async () => {
+  const read = (headers: Record<string, string>) => {
+    const fetch = async () => new Response(new Uint8Array(LIMIT + 1), { headers });
+    return new Client("http://127.0.0.1:1", { ...patient, fetch }).bytes("b").value("a");
+  };
+  await assert.rejects(read({ etag: '"1"' }), TOO_LARGE);
+  const plain = await read({ etag: '"1"', "content-length": String(LIMIT + 1) });
+  assert.equal(plain?.length, LIMIT + 1);
+});
 
 test("an update does not store bytes that may still be compressed", () =>
   serving(packedAs("lz4", TEA), async ({ db, requests }) => {

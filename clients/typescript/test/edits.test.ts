@@ -90,9 +90,29 @@ test("an edit sends only the given operations", async () => {
   assert.equal(sent[0]?.body, '{"increment":{"/n":2}}');
 });
 
-test("a counter beyond 2^53 is rounded", async () => {
-  const { counts } = mocked(() => '{"counters":{"/n":9007199254740993}}');
-  assert.equal(await counts.increment("k", "/n"), 2 ** 53);
+const LARGE = '{"status":200,"counters":{"/m":1,"/n":9007199254740993}}';
+const APPLIED = {
+  name: "InvalidValue",
+  message: /was applied, so don't repeat it/,
+  maybeApplied: true,
+  data: new TextEncoder().encode("9007199254740993"),
+};
+
+test("an increment beyond 2^53 fails with the exact number, and is not repeated", async () => {
+  const { counts, sent } = mocked(() => LARGE);
+  await assert.rejects(counts.increment("k", "/n"), APPLIED);
+  assert.equal(sent.length, 1);
+});
+
+test("an edit or a batch succeeds, and only its counter beyond 2^53 can't be read", async () => {
+  const edit = { increment: { "/m": 1, "/n": 1 } };
+  const alone = await mocked(() => LARGE).counts.edit("k", edit);
+  const { counts } = mocked(() => `{"results":[${LARGE}]}`);
+  const [entry] = await counts.atomic().edit("k", edit).commit();
+  for (const counters of [alone, entry?.counters]) {
+    assert.equal(counters?.["/m"], 1);
+    assert.throws(() => counters?.["/n"], APPLIED);
+  }
 });
 
 test("a response without the incremented number is not from a node", async () => {

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { Client } from "starling-client";
 import { parseNodes } from "../dist/addresses.js";
 import { keyBytes, keyPath, keyText } from "../dist/keys.js";
 import { milliseconds } from "../dist/options.js";
@@ -57,6 +58,11 @@ test("numbers that JavaScript would round are refused where they are read", () =
     "[1,-9007199254740992]",
     '{"a":12345678901234567890}',
     "1e999",
+    "1e-400",
+    "12345678901234567.89",
+    "99999999999999.99",
+    "9007199254740993.0",
+    "0.100000000000000006",
   ]) {
     assert.throws(() => readJson(text), { name: "TypeError", message: /JavaScript has no number/ });
   }
@@ -64,10 +70,17 @@ test("numbers that JavaScript would round are refused where they are read", () =
     "9007199254740991",
     '"9007199254740993"',
     '{"9007199254740993":"\\"1e999"}',
-    "0.12345678901234567",
+    "[0.1,1.10,1E2,0e-999,5e-324,0.30000000000000004,1.50000000000000000000]",
+    // C's `%.17g`, also with a tie.
+    "[0.10000000000000001,-9.9999999999999995e-08,900000000000000.12,900000000000000.38]",
     "1e300",
   ];
   for (const text of fine) assert.deepEqual(readJson(text), JSON.parse(text));
+});
+
+test("configure does not send NaN as null, which would reset a property", async () => {
+  const db = new Client("http://127.0.0.1:1", { fetch: async () => Response.json({}) });
+  await assert.rejects(db.json("b").configure({ n: Number.NaN }), /n is NaN/);
 });
 
 test("texts and bytes come back as they were", () => {

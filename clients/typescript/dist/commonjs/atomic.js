@@ -11,6 +11,7 @@ const packing_js_1 = require("./packing.js");
 const scope_js_1 = require("./scope.js");
 const seen_js_1 = require("./seen.js");
 const codec_js_1 = require("./values/codec.js");
+const json_js_1 = require("./values/json.js");
 const writing_js_1 = require("./writing.js");
 class Atomic {
     scope;
@@ -81,7 +82,8 @@ class Atomic {
             ...(id ? { id } : {}),
         };
         const batch = { bucket: kind.bucket, operations: planned, isAtomic: true };
-        const results = (0, batches_js_1.resultsOf)(await (0, scope_js_1.sendBatch)(this.scope, batch, request, task));
+        const reviver = planned.some(({ edit }) => edit?.incremented.length) ? json_js_1.keepIntegers : undefined;
+        const results = (0, batches_js_1.resultsOf)(await (0, scope_js_1.sendBatch)(this.scope, batch, request, task), reviver);
         const failure = { requestId: id, maybeApplied: id !== undefined };
         const fromNoNode = (fault) => new errors_js_1.Refused(`${task.label}: ${fault}; is there a proxy?`, failure);
         if (results.length !== planned.length) {
@@ -91,7 +93,7 @@ class Atomic {
             transport.logHint(result);
         const seen = await (0, packing_js_1.allUnpacked)(planned.map(({ key }, at) => (0, seen_js_1.fromListed)(results[at] ?? {}, key)));
         return planned.map((one, at) => {
-            const counters = one.edit ? (0, edits_js_1.countersIn)(results[at], one.edit) : {};
+            const counters = one.edit ? (0, edits_js_1.countersIn)(results[at], one.edit, one.key) : {};
             if (!counters)
                 throw fromNoNode(`no counters for the edit of ${one.key}`);
             return Object.assign(this.entry(one, seen[at]), { counters });

@@ -47,9 +47,9 @@ function bodyOf({ operations, isAtomic }) {
     const all = operations.map(({ json }) => json).join(",");
     return `{${isAtomic ? '"atomic":true,' : ""}"operations":[${all}]}`;
 }
-function resultsOf(answer) {
+function resultsOf(answer, reviver) {
     try {
-        return (0, seen_js_1.parseJson)(answer).results ?? [];
+        return (0, seen_js_1.parseJson)(answer, reviver).results ?? [];
     }
     catch {
         return [];

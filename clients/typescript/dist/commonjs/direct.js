@@ -2,6 +2,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.directWay = directWay;
 const dispatcher_js_1 = require("./dispatcher.js");
+const packing_js_1 = require("./packing.js");
 const AGENT = { keepAlive: true, timeout: 60_000, maxFreeSockets: 32 };
 const utf8 = new TextEncoder();
 function directWay() {
@@ -41,7 +42,7 @@ function throughHttp() {
             response.on("data", (part) => parts.push(part));
             response.on("end", () => {
                 const status = response.statusCode;
-                const answer = { status, headers: new IncomingHeaders(response), body: joined(parts) };
+                const answer = { status, headers: new IncomingHeaders(response), body: (0, packing_js_1.joined)(parts) };
                 const codings = answer.body.length > 0 && answer.headers.get("content-encoding");
                 resolve(codings ? decoded(load("node:zlib"), answer, codings) : answer);
             });
@@ -70,30 +71,27 @@ class IncomingHeaders {
             take(String(this.all[name]), name);
     }
 }
-function joined(parts) {
-    const whole = new Uint8Array(parts.reduce((bytes, part) => bytes + part.length, 0));
-    let at = 0;
-    for (const part of parts) {
-        whole.set(part, at);
-        at += part.length;
-    }
-    return whole;
-}
 async function decoded(zlib, answer, codings) {
     let body = answer.body;
     for (const coding of codings.toLowerCase().split(",").reverse()) {
-        const name = functionOf(coding.trim(), body);
-        const unpack = zlib[name];
+        const unpack = zlib[functionOf(coding.trim(), body)];
         if (!unpack)
             return answer;
-        const plain = await new Promise((resolve) => {
-            unpack(body, (error, result) => resolve(error ? undefined : result));
-        });
-        if (!plain)
-            return { ...answer, isStillEncoded: true };
-        body = plain;
+        try {
+            body = await unpackToLimit(unpack, body);
+        }
+        catch (error) {
+            const isLarge = error.code === "ERR_BUFFER_TOO_LARGE";
+            return { ...answer, fault: isLarge ? packing_js_1.TOO_LARGE : (0, packing_js_1.invalidAs)(codings, error) };
+        }
     }
-    return { ...answer, body: joined([body]) };
+    return { ...answer, body: (0, packing_js_1.joined)([body]) };
+}
+function unpackToLimit(unpack, packed) {
+    const limit = { maxOutputLength: packing_js_1.MOST_UNPACKED_BYTES };
+    return new Promise((resolve, reject) => {
+        unpack(packed, limit, (error, plain) => (error ? reject(error) : resolve(plain)));
+    });
 }
 function functionOf(coding, [first = 0]) {
     if (coding === "gzip" || coding === "x-gzip")

@@ -8,6 +8,7 @@ const errors_js_1 = require("./errors.js");
 const keys_js_1 = require("./keys.js");
 const scope_js_1 = require("./scope.js");
 const seen_js_1 = require("./seen.js");
+const codec_js_1 = require("./values/codec.js");
 const json_js_1 = require("./values/json.js");
 const writing_js_1 = require("./writing.js");
 const OPERATIONS = ["increment", "add", "remove", "set", "delete", "expect", "at_least", "at_most"];
@@ -39,11 +40,23 @@ function encodeEdit(edit) {
         isCheck: hasEntries(edit.expect) && !changes.some(hasEntries),
     };
 }
-function countersIn(response, { incremented }) {
+function countersIn(response, { incremented }, key) {
     const counters = response?.counters;
-    if (!isObject(counters) || !Object.values(counters).every(Number.isInteger))
+    if (!isObject(counters) || !incremented.every((path) => path in counters))
         return undefined;
-    return incremented.every((path) => path in counters) ? counters : undefined;
+    for (const [path, number] of Object.entries(counters)) {
+        if (typeof number === "bigint") {
+            Object.defineProperty(counters, path, { get: () => refuseCounter(key, path, number) });
+        }
+        else if (!Number.isSafeInteger(number)) {
+            return undefined;
+        }
+    }
+    return counters;
+}
+function refuseCounter(key, path, number) {
+    const message = `the edit of ${key} was applied, so don't repeat it. But ${path} is now ${number}, which JavaScript would round`;
+    throw new errors_js_1.InvalidValue(message, key, (0, codec_js_1.bytesOf)(String(number)), { maybeApplied: true });
 }
 async function sendEdit(scope, task, what) {
     const { transport, kind, defaults } = scope;
@@ -87,7 +100,7 @@ async function sendEdit(scope, task, what) {
         throw error;
     });
     const response = responseOf(answer);
-    const counters = countersIn(response, edit);
+    const counters = countersIn(response, edit, (0, keys_js_1.keyText)(key));
     if (!response || counters === undefined) {
         const failure = { status: answer.status, requestId: id, maybeApplied: true };
         throw new errors_js_1.Refused(`${task.label}: ${(0, answer_js_1.describeForeign)(answer)}`, failure);
@@ -98,7 +111,7 @@ async function sendEdit(scope, task, what) {
 }
 function responseOf(answer) {
     try {
-        return answer.status === 200 ? (0, seen_js_1.parseJson)(answer) : undefined;
+        return answer.status === 200 ? (0, seen_js_1.parseJson)(answer, json_js_1.keepIntegers) : undefined;
     }
     catch {
         return undefined;

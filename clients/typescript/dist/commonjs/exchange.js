@@ -1,6 +1,8 @@
 "use strict";
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.exchange = exchange;
+const deno_js_1 = require("./deno.js");
+const packing_js_1 = require("./packing.js");
 const world_js_1 = require("./world.js");
 async function exchange(world, url, init, limit) {
     const send = world.direct?.() ?? throughFetch(world);
@@ -34,23 +36,42 @@ function throughFetch(world) {
             redirect: "manual",
             cache: "no-store",
         });
-        const { status, headers } = response;
-        try {
-            return { status, headers, body: new Uint8Array(await response.arrayBuffer()) };
-        }
-        catch (error) {
-            if (!causes(error).some(({ code }) => NOT_UNPACKED.test(code)))
-                throw error;
-            return { status, headers, body: new Uint8Array(), isStillEncoded: true };
-        }
+        return answerOf(response);
     };
+}
+async function answerOf(response) {
+    const { status, headers } = response;
+    const faulty = (fault) => ({ status, headers, body: new Uint8Array(), fault });
+    try {
+        const body = mayBeUnpacked(response) && response.body
+            ? await (0, packing_js_1.readToLimit)(response.body)
+            : new Uint8Array(await response.arrayBuffer());
+        return body ? { status, headers, body } : faulty(packing_js_1.TOO_LARGE);
+    }
+    catch (error) {
+        if (!causes(error).some(({ code }) => NOT_UNPACKED.test(code)))
+            throw error;
+        return faulty((0, packing_js_1.invalidAs)(headers.get("Content-Encoding") ?? "", reasonOf(error)));
+    }
+}
+function mayBeUnpacked({ status, headers }) {
+    const encoding = headers.get("Content-Encoding");
+    if (encoding !== null)
+        return encoding !== "identity";
+    const isValue = (status === 200 || status === 206) && headers.get("ETag") !== null;
+    return isValue && headers.get("Content-Length") === null;
 }
 const NOT_UNPACKED = /^(Z_|ERR__ERROR_|ZSTD_error_)/;
 const UNCONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_|EHOST|ENET|EADDRNOTAVAIL|UND_ERR_CONNECT_)/;
 const NO_HANDSHAKE = /CERT|^(ERR_TLS|ERR_SSL|SELF_SIGNED|UNABLE_TO)/;
 const UNTRUSTED = /^(?!ERR_SSL).*CERT|^UNABLE_TO_VERIFY/;
 function mayHaveArrived(error) {
-    return !causes(error).some(({ code }) => UNCONNECTED.test(code) || NO_HANDSHAKE.test(code));
+    return !(error instanceof deno_js_1.Unsent || causes(error).some(isWhileConnecting));
+}
+function isWhileConnecting({ code, syscall }) {
+    if (syscall === "read" || syscall === "write" || code.includes("BAD_RECORD_MAC"))
+        return false;
+    return UNCONNECTED.test(code) || NO_HANDSHAKE.test(code);
 }
 function reasonOf(error) {
     const last = causes(error)
@@ -67,8 +88,12 @@ function hint({ browser }, url) {
 function causes(error) {
     const found = [];
     for (let at = error; typeof at === "object" && at !== null; at = at.cause) {
-        const { message, code } = at;
-        found.push({ message: String(message ?? ""), code: typeof code === "string" ? code : "" });
+        const { message, code, syscall } = at;
+        found.push({
+            message: String(message ?? ""),
+            code: typeof code === "string" ? code : "",
+            syscall,
+        });
     }
     return found;
 }

@@ -7,6 +7,7 @@ const errors_js_1 = require("./errors.js");
 const options_js_1 = require("./options.js");
 const scope_js_1 = require("./scope.js");
 const seen_js_1 = require("./seen.js");
+const json_js_1 = require("./values/json.js");
 exports.LONGEST_TTL_MS = 3_650 * options_js_1.UNITS_MS.d;
 const DURATION_PART = /(\d+(?:\.\d+)?)(ms|s|m|h|d)/g;
 const DEFAULTS = {
@@ -27,7 +28,7 @@ async function configure(scope, properties, options) {
         path: `/v1/buckets/${kind.bucket}`,
         parameters: {},
         headers: { "Content-Type": "application/json" },
-        body: JSON.stringify(patch),
+        body: (0, json_js_1.writeJson)(patch),
         id: transport.world.id(),
     };
     let current;

@@ -1,6 +1,7 @@
 "use strict";
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.request = request;
+const errors_js_1 = require("./errors.js");
 const scope_js_1 = require("./scope.js");
 const json_js_1 = require("./values/json.js");
 const READING = new Set(["GET", "HEAD"]);
@@ -35,6 +36,8 @@ async function request(origin, method, path, options) {
         ...(isRead ? {} : { id }),
         isOnce: verb === "POST" && !KEYS.test(path),
     }, task);
+    if (answer.fault)
+        throw new errors_js_1.InvalidValue(`${path} can't be read: ${answer.fault}`, path, answer.body);
     const headers = new Headers();
     answer.headers.forEach((value, name) => {
         headers.append(name, value);

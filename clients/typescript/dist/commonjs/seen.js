@@ -40,10 +40,7 @@ function fromAnswer(key, answer) {
         const attributes = (0, attributes_js_1.attributesIn)(answer.headers);
         const modified = header("Last-Modified");
         const encoding = header("Content-Encoding");
-        const value = {
-            bytes: answer.body,
-            contentEncoding: answer.isStillEncoded ? encoding : undefined,
-        };
+        const value = { bytes: answer.body, fault: answer.fault };
         const rareEncoding = encoding === undefined || USUAL_ENCODING.test(encoding) ? undefined : encoding;
         return Object.assign(seen, {
             attributes,
@@ -83,9 +80,9 @@ function fromListed(listed, key = keyOf(listed)) {
 function keyOf(listed) {
     return (listed.key ?? (0, keys_js_1.keyText)(Uint8Array.fromBase64(listed.key64 ?? "", { alphabet: "base64url" })));
 }
-function parseJson(answer) {
+function parseJson(answer, reviver) {
     try {
-        return JSON.parse(utf8.decode(answer.body));
+        return JSON.parse(utf8.decode(answer.body), reviver);
     }
     catch (cause) {
         const message = `the answer is not JSON: ${(0, answer_js_1.describeForeign)(answer)}`;

@@ -4,12 +4,14 @@ exports.Cancelled = exports.TimeUp = void 0;
 exports.realWorld = realWorld;
 exports.within = within;
 exports.sleep = sleep;
+const deno_js_1 = require("./deno.js");
 const direct_js_1 = require("./direct.js");
 const ID_BYTES = 16;
 function realWorld(fetch) {
+    const chosen = fetch ?? ("Deno" in globalThis ? deno_js_1.fetchInDeno : undefined);
     return {
-        fetch: (url, init) => (fetch ?? globalThis.fetch)(url, init),
-        direct: fetch === undefined && isNode() ? (0, direct_js_1.directWay)() : undefined,
+        fetch: (url, init) => (chosen ?? globalThis.fetch)(url, init),
+        direct: chosen === undefined && isNode() ? (0, direct_js_1.directWay)() : undefined,
         browser: isNode()
             ? undefined
             : { origin: globalThis.origin, locks: globalThis.navigator?.locks },

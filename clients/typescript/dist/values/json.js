@@ -1,5 +1,5 @@
 // JSON that comes back exactly as it was, or not at all. `JSON.stringify` turns NaN into null and dates into text, and
-// `JSON.parse` rounds long integers.
+// `JSON.parse` rounds long numbers.
 /** The JSON of a value. Throws a `TypeError` that names the part which JSON can't hold. */
 export function writeJson(value) {
     return write(value, "the value", []);
@@ -55,33 +55,51 @@ function checkPlain(value, path) {
     const name = value.constructor.name;
     throw new TypeError(`${path} is a ${name}, which JSON can't hold: turn it into a text, or a plain object`);
 }
+/** Only long numbers and large exponents are in danger; few texts have any. V8 finds `[0-9.]{16}` several times more slowly. */
+const MAYBE_ROUNDED = new RegExp(`${"[0-9.]".repeat(16)}|[eE][+-]?[0-9]{3}`);
 /** The value of a JSON text. Throws a `TypeError` where it has a number that JavaScript would change. */
 export function readJson(text) {
     const value = JSON.parse(text);
-    // Only long numbers and large exponents are in danger; few texts have any.
-    if (/\d{16}|[eE]\+?\d{3}/.test(text))
+    if (MAYBE_ROUNDED.test(text))
         checkNumbers(text);
     return value;
 }
 function checkNumbers(text) {
-    const numbers = /-?\d[\d.eE+-]*/y;
-    for (let at = 0; at < text.length;) {
-        if (text.charAt(at) === '"') {
-            at = endOfString(text, at);
-            continue;
+    const tokens = /"|-?\d[\d.eE+-]*/g;
+    for (let match = tokens.exec(text); match; match = tokens.exec(text)) {
+        const [token] = match;
+        if (token === '"') {
+            tokens.lastIndex = endOfString(text, match.index);
         }
-        numbers.lastIndex = at;
-        const [number] = numbers.exec(text) ?? [];
-        if (number !== undefined && isChanged(number)) {
-            throw new TypeError(`JavaScript has no number ${number}, only one near it`);
+        else if (MAYBE_ROUNDED.test(token) && isRounded(token)) {
+            throw new TypeError(`JavaScript has no number ${token}, only one near it; db.text reads its digits`);
         }
-        at += number?.length ?? 1;
     }
 }
-/** Other languages round fractions as JavaScript does, but keep all digits of integers. */
-function isChanged(number) {
+function isRounded(number) {
     const value = Number(number);
-    return !Number.isFinite(value) || (/^-?\d+$/.test(number) && !Number.isSafeInteger(value));
+    // Other languages keep all digits of integers.
+    if (!/[.eE]/.test(number))
+        return !Number.isSafeInteger(value);
+    if (!Number.isFinite(value))
+        return true;
+    const shortest = String(value);
+    if (number === shortest)
+        return false;
+    // The digits are enough to compare a number with its nearest float.
+    const digits = significantDigits(number);
+    return digits !== significantDigits(shortest) && digits !== seventeenDigits(value);
+}
+/** The digits of C's `%.17g`, which writes 0.1 as 0.10000000000000001. */
+function seventeenDigits(value) {
+    const exact = significantDigits(value.toExponential(100));
+    // C rounds a tie to an even digit, and JavaScript rounds it up.
+    const isTieDown = /^\d{16}[02468]5$/.test(exact);
+    return significantDigits(isTieDown ? exact.slice(0, -1) : value.toExponential(16));
+}
+function significantDigits(number) {
+    const digits = number.replace(/[eE].*|[-.]/g, "");
+    return /[1-9](\d*[1-9])?/.exec(digits)?.[0] ?? "";
 }
 /** Returns the index after the string that begins at `start`. */
 function endOfString(text, start) {
@@ -89,4 +107,11 @@ function endOfString(text, start) {
     while (text.charAt(at) !== '"')
         at += text.charAt(at) === "\\" ? 2 : 1;
     return at + 1;
+}
+/** A reviver for `JSON.parse` that turns the integers beyond 2^53 into bigints. */
+export function keepIntegers(_, value, context) {
+    if (typeof value !== "number" || Number.isSafeInteger(value))
+        return value;
+    const source = context?.source ?? "";
+    return /^-?\d+$/.test(source) ? BigInt(source) : value;
 }

@@ -8,8 +8,8 @@ export interface Answer {
   readonly status: number;
   readonly headers: AnswerHeaders;
   readonly body: Uint8Array<ArrayBuffer>;
-  /** Set if the body could not be unpacked as its `Content-Encoding` says. */
-  readonly isStillEncoded?: boolean;
+  /** Why the body could not be unpacked. It is then still packed, or empty if `fetch` has read it. */
+  readonly fault?: string;
 }
 
 /** A node's problem document. */

@@ -2,6 +2,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.writeJson = writeJson;
 exports.readJson = readJson;
+exports.keepIntegers = keepIntegers;
 function writeJson(value) {
     return write(value, "the value", []);
 }
@@ -52,34 +53,55 @@ function checkPlain(value, path) {
     const name = value.constructor.name;
     throw new TypeError(`${path} is a ${name}, which JSON can't hold: turn it into a text, or a plain object`);
 }
+const MAYBE_ROUNDED = new RegExp(`${"[0-9.]".repeat(16)}|[eE][+-]?[0-9]{3}`);
 function readJson(text) {
     const value = JSON.parse(text);
-    if (/\d{16}|[eE]\+?\d{3}/.test(text))
+    if (MAYBE_ROUNDED.test(text))
         checkNumbers(text);
     return value;
 }
 function checkNumbers(text) {
-    const numbers = /-?\d[\d.eE+-]*/y;
-    for (let at = 0; at < text.length;) {
-        if (text.charAt(at) === '"') {
-            at = endOfString(text, at);
-            continue;
+    const tokens = /"|-?\d[\d.eE+-]*/g;
+    for (let match = tokens.exec(text); match; match = tokens.exec(text)) {
+        const [token] = match;
+        if (token === '"') {
+            tokens.lastIndex = endOfString(text, match.index);
         }
-        numbers.lastIndex = at;
-        const [number] = numbers.exec(text) ?? [];
-        if (number !== undefined && isChanged(number)) {
-            throw new TypeError(`JavaScript has no number ${number}, only one near it`);
+        else if (MAYBE_ROUNDED.test(token) && isRounded(token)) {
+            throw new TypeError(`JavaScript has no number ${token}, only one near it; db.text reads its digits`);
         }
-        at += number?.length ?? 1;
     }
 }
-function isChanged(number) {
+function isRounded(number) {
     const value = Number(number);
-    return !Number.isFinite(value) || (/^-?\d+$/.test(number) && !Number.isSafeInteger(value));
+    if (!/[.eE]/.test(number))
+        return !Number.isSafeInteger(value);
+    if (!Number.isFinite(value))
+        return true;
+    const shortest = String(value);
+    if (number === shortest)
+        return false;
+    const digits = significantDigits(number);
+    return digits !== significantDigits(shortest) && digits !== seventeenDigits(value);
+}
+function seventeenDigits(value) {
+    const exact = significantDigits(value.toExponential(100));
+    const isTieDown = /^\d{16}[02468]5$/.test(exact);
+    return significantDigits(isTieDown ? exact.slice(0, -1) : value.toExponential(16));
+}
+function significantDigits(number) {
+    const digits = number.replace(/[eE].*|[-.]/g, "");
+    return /[1-9](\d*[1-9])?/.exec(digits)?.[0] ?? "";
 }
 function endOfString(text, start) {
     let at = start + 1;
     while (text.charAt(at) !== '"')
         at += text.charAt(at) === "\\" ? 2 : 1;
     return at + 1;
+}
+function keepIntegers(_, value, context) {
+    if (typeof value !== "number" || Number.isSafeInteger(value))
+        return value;
+    const source = context?.source ?? "";
+    return /^-?\d+$/.test(source) ? BigInt(source) : value;
 }
