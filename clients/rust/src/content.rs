@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue};
 
 use crate::encoding::kept_encoding;
-use crate::values::JSON;
+use crate::values::{JSON, check_rewrite};
 use crate::{Entry, Error, Format, Version};
 
 /// Begins the name of each header that holds metadata.
@@ -34,6 +34,7 @@ impl Content {
 
     /// Takes an encoded value that was made from `entry`. It keeps the entry's content type and metadata.
     pub(crate) fn replacing<F: Format, V>(data: Vec<u8>, entry: &Entry<V>) -> Result<Self, Error> {
+        check_rewrite::<F, V>(entry)?;
         let content_type =
             entry.content_type().map_or(F::CONTENT_TYPE.into(), |it| it.to_owned().into());
         let encoding = if F::TAKES_COMPRESSED { kept_encoding(entry, &data)? } else { None };

@@ -1,15 +1,17 @@
-//! Rejects JSON values that would not round-trip: `NaN` and infinities, which `serde_json` writes as `null`, and
-//! integers that it rounds when parsing.
+//! Rejects `NaN` and infinities, which `serde_json` writes as `null`.
 
-use std::collections::HashSet;
 use std::fmt;
 
 use serde::ser::{self, Serialize, Serializer};
 
 use crate::Error;
 
-/// An integer with fewer digits than this always fits an `f64` exactly.
-const FEWEST_ROUNDED_DIGITS: usize = 16;
+/// Encodes a value as JSON, unless it contains `NaN` or an infinity.
+pub(crate) fn to_json<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
+    refuse_non_finite(value)?;
+    serde_json::to_vec(value)
+        .map_err(|error| Error::Invalid(format!("the value can't be JSON: {error}")))
+}
 
 /// Fails if a value contains `NaN` or an infinity.
 pub(crate) fn refuse_non_finite<T: Serialize + ?Sized>(value: &T) -> Result<(), Error> {
@@ -19,69 +21,6 @@ pub(crate) fn refuse_non_finite<T: Serialize + ?Sized>(value: &T) -> Result<(), 
 /// Whether a finite scalar is `None`. Its JSON would not tell it from `null`.
 pub(crate) fn is_none(scalar: &impl Serialize) -> bool {
     scalar.serialize(Finite { takes_none: false }).is_err()
-}
-
-/// Fails if parsing `data` into `value` has rounded an integer.
-pub(crate) fn refuse_rounded<T: Serialize>(data: &[u8], value: &T) -> Result<(), Error> {
-    let at_risk: Vec<_> =
-        numbers(data).filter_map(|text| Some((text, rounding_of(text)?))).collect();
-    if at_risk.is_empty() {
-        return Ok(());
-    }
-    let again = serde_json::to_vec(value).map_err(|error| Error::Invalid(error.to_string()))?;
-    let kept: HashSet<&str> = numbers(&again).collect();
-    match at_risk.iter().find(|(text, rounded)| !kept.contains(text) && kept.contains(&**rounded)) {
-        Some((text, _)) => {
-            Err(Error::Invalid(format!("{text} would be rounded: read it into a larger integer")))
-        }
-        None => Ok(()),
-    }
-}
-
-/// Returns the number that `serde_json` rounds an integer to. `None` if the text is not an integer, or fits an `f64`
-/// exactly.
-fn rounding_of(text: &str) -> Option<String> {
-    let digits = text.trim_start_matches('-');
-    let is_long = digits.len() >= FEWEST_ROUNDED_DIGITS;
-    if !is_long || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    let rounded: f64 = text.parse().ok()?;
-    if format!("{rounded:.0}") == text { None } else { serde_json::to_string(&rounded).ok() }
-}
-
-/// The numbers of a JSON text, as they are written.
-fn numbers(json: &[u8]) -> impl Iterator<Item = &str> {
-    let mut rest = json;
-    std::iter::from_fn(move || {
-        loop {
-            let at = rest.iter().position(|b| matches!(b, b'"' | b'-' | b'0'..=b'9'))?;
-            let end = if rest[at] == b'"' {
-                end_of_string(&rest[at..])
-            } else {
-                rest[at..]
-                    .iter()
-                    .position(|b| !matches!(b, b'-' | b'+' | b'.' | b'e' | b'E' | b'0'..=b'9'))
-            };
-            let (token, after) = rest[at..].split_at(end.unwrap_or(rest.len() - at));
-            rest = after;
-            if token[0] != b'"' {
-                return std::str::from_utf8(token).ok();
-            }
-        }
-    })
-}
-
-/// Returns the length of the JSON string at the start of `text`, including its quotes.
-fn end_of_string(text: &[u8]) -> Option<usize> {
-    let mut at = 1;
-    loop {
-        match text.get(at)? {
-            b'"' => return Some(at + 1),
-            b'\\' => at += 2,
-            _ => at += 1,
-        }
-    }
 }
 
 /// Walks through a value, and fails at the first non-finite number.

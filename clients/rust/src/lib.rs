@@ -38,6 +38,7 @@ mod key;
 mod network;
 mod options;
 mod properties;
+mod rounding;
 mod sending;
 mod session;
 mod values;

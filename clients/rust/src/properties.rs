@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use crate::exact::refuse_non_finite;
 use crate::{Error, Ttl};
 
 const LONGEST_TTL: Duration = Duration::from_hours(3_650 * 24);
@@ -14,6 +15,7 @@ const UNITS: [(&str, f64); 5] = [("ms", 1.0), ("s", 1e3), ("m", 6e4), ("h", 3.6e
 
 /// The body of the request. A `ttl` may be a number of seconds, or `none`.
 pub(crate) fn to_patch(properties: &impl Serialize) -> Result<Value, Error> {
+    refuse_non_finite(properties)?;
     let patch = serde_json::to_value(properties);
     let mut patch = patch.map_err(|error| Error::Invalid(error.to_string()))?;
     match patch.get_mut("ttl") {

@@ -8,7 +8,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::encoding::unpacked;
-use crate::exact::{refuse_non_finite, refuse_rounded};
+use crate::exact::to_json;
+use crate::rounding::{refuse_narrowed, refuse_rounded};
 use crate::{Entry, Error, Version};
 
 pub(crate) const JSON: &str = "application/json";
@@ -53,14 +54,12 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Format for Json<T> {
     const CONTENT_TYPE: &'static str = JSON;
 
     fn encode(value: &T) -> Result<Vec<u8>, Error> {
-        refuse_non_finite(value)?;
-        serde_json::to_vec(value)
-            .map_err(|error| Error::Invalid(format!("the value can't be JSON: {error}")))
+        to_json(value)
     }
 
     fn decode(data: &[u8]) -> Result<T, Error> {
         let value = serde_json::from_slice(data).map_err(|e| Error::Invalid(e.to_string()))?;
-        refuse_rounded(data, &value)?;
+        refuse_rounded(data, || to_json(&value))?;
         Ok(value)
     }
 }
@@ -148,6 +147,18 @@ fn decode<F: Format>(version: &Version) -> Result<F::Value, Error> {
         return F::decode(version.value.as_deref().unwrap_or_default());
     }
     F::decode(&unpacked(version)?)
+}
+
+/// Fails if the values of an entry can't be written back with the numbers that they have.
+pub(crate) fn check_rewrite<F: Format, V>(entry: &Entry<V>) -> Result<(), Error> {
+    if F::CONTENT_TYPE != JSON || F::TAKES_COMPRESSED {
+        return Ok(());
+    }
+    for version in entry.live() {
+        let data = unpacked(version)?;
+        refuse_narrowed(&data, || F::encode(F::decode(&data)?.borrow()))?;
+    }
+    Ok(())
 }
 
 impl<F: Format> Clone for Values<F> {

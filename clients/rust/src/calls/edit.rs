@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 use super::awaited;
 use super::scope::{Change, Condition, Scope, stranger};
 use super::write::{condition, if_exists};
+use crate::exact::to_json;
 use crate::options::{call_options, ttl_option};
 use crate::values::JSON;
 use crate::{Entry, Error, Failure, Key};
@@ -25,7 +26,7 @@ struct Edited {
 
 /// The JSON of an edit.
 pub(super) fn encode(edit: &impl Serialize) -> Result<Bytes, Error> {
-    let json = serde_json::to_vec(edit).map_err(|error| Error::Invalid(error.to_string()))?;
+    let json = to_json(edit)?;
     if json.starts_with(b"{") {
         return Ok(json.into());
     }

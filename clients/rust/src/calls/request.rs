@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 use super::awaited;
 use super::builds::{read_properties, until_built};
 use super::scope::Scope;
+use crate::exact::to_json;
 use crate::key::check_bucket;
 use crate::network::connection::BodyLimit;
 use crate::properties::{changes_nothing, indexes_in_state, to_patch};
@@ -64,8 +65,7 @@ impl Request {
     /// Sends JSON.
     pub fn json<T: Serialize + ?Sized>(self, value: &T) -> Self {
         self.with(|request| {
-            let body = serde_json::to_vec(value);
-            request.body = body.map_err(|error| Error::Invalid(error.to_string()))?.into();
+            request.body = to_json(value)?.into();
             request.set("content-type", JSON)
         })
     }
