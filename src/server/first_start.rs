@@ -1,8 +1,5 @@
-//! Refuses a start on an empty folder if there is a sign that the node's data is elsewhere. The node would otherwise form
-//! an empty cluster, or fill the wrong disk.
-
-use std::fs;
-use std::path::{Path, PathBuf};
+//! Refuses a start if there is a sign that the node's data is elsewhere. The node would otherwise form an empty cluster,
+//! serve an old copy, or fill the wrong disk.
 
 use anyhow::{bail, ensure};
 use tokio::task::spawn_blocking;
@@ -10,9 +7,10 @@ use tokio::time::{Duration, Instant, sleep};
 
 use crate::Start;
 use crate::data_directory::{contents, has_data, read_contents};
+use crate::mounts::missing_disk;
 use crate::named_peers::{ASK_EVERY, NamedPeers};
 use starling_rocks::DataFolder;
-use starling_types::NodeId;
+use starling_types::{NodeId, shell};
 
 /// Copies that start together with an empty node get this time to form their cluster.
 const FORMING_TIMEOUT: Duration = Duration::from_secs(20);
@@ -28,9 +26,7 @@ pub(super) async fn check(
     let id = settings.id.clone();
     let may_form = *start != Start::Rebuild && settings.may_found();
     let look_elsewhere = move || {
-        if is_empty {
-            refuse_unmounted(&held)?;
-        }
+        refuse_unmounted(&held, is_empty)?;
         if may_form {
             refuse_nested(&held, &id)?;
         }
@@ -65,19 +61,21 @@ async fn await_cluster(
     Ok(())
 }
 
-fn refuse_unmounted(folder: &DataFolder) -> anyhow::Result<()> {
+fn refuse_unmounted(folder: &DataFolder, is_empty: bool) -> anyhow::Result<()> {
+    let Some(point) = missing_disk(folder.named()) else { return Ok(()) };
     let dir = folder.named().display();
-    if let Ok(planned) = fs::read_to_string("/etc/fstab")
-        && let Ok(mounted) = fs::read_to_string("/proc/self/mounts")
-        && let Some(point) = unmounted(folder.named(), &planned, &mounted)
-    {
-        let point = point.display();
-        bail!(
-            "{dir} has no data, and the disk that /etc/fstab lists for {point} is not mounted. Run `mount {point}`, and \
-             start again. If that disk is gone for good, remove its line from /etc/fstab"
-        );
-    }
-    Ok(())
+    let mount = format!("mount {}", shell::quote(&point));
+    let point = point.display();
+    ensure!(
+        !is_empty,
+        "{dir} has no data, and the disk that /etc/fstab lists for {point} is not mounted. Run `{mount}`, and start \
+         again. If that disk is gone for good, remove its line from /etc/fstab"
+    );
+    bail!(
+        "the disk that /etc/fstab lists for {point} is not mounted, so the data in {dir} is on another disk. If the \
+         node's data is on the missing disk, run `{mount}`, and start again. If the node has run on this data, remove \
+         that line from /etc/fstab"
+    );
 }
 
 /// A package may have started the node once before its data was copied, so a store without keys counts as empty here.
@@ -99,48 +97,4 @@ fn refuse_nested(folder: &DataFolder, id: &NodeId) -> anyhow::Result<()> {
         }
     }
     Ok(())
-}
-
-/// The planned mount point of `dir`, if nothing is mounted there or between the two.
-fn unmounted(dir: &Path, planned: &str, mounted: &str) -> Option<PathBuf> {
-    let real = dir.canonicalize().ok()?;
-    // Only resolve the points on the path, because a network mount elsewhere may hang.
-    let named = std::path::absolute(dir).ok()?;
-    let planned = mount_points(planned).filter(|it| real.starts_with(it) || named.starts_with(it));
-    let planned: Vec<PathBuf> = planned.filter_map(|point| point.canonicalize().ok()).collect();
-    let mounted: Vec<PathBuf> = mount_points(mounted).collect();
-    let below_root = real.ancestors().filter(|it| it.parent().is_some()).map(Path::to_owned);
-    below_root.take_while(|it| !mounted.contains(it)).find(|it| planned.contains(it))
-}
-
-/// Parses a table in the format of `fstab(5)`.
-fn mount_points(table: &str) -> impl Iterator<Item = PathBuf> {
-    let entries = table.lines().filter(|line| !line.trim_start().starts_with('#'));
-    entries.filter_map(|line| Some(line.split_whitespace().nth(1)?.replace("\\040", " ").into()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_planned_disk_is_missed_unless_the_folder_is_on_a_mounted_one() {
-        let root = tempfile::tempdir().unwrap();
-        let root = root.path().canonicalize().unwrap();
-        let disk = root.join("big disk");
-        fs::create_dir_all(disk.join("data")).unwrap();
-        std::os::unix::fs::symlink(&disk, root.join("link")).unwrap();
-        let line = |point: &str| format!("/dev/b\t{}/{point} ext4 nofail 0 2\n", root.display());
-        for (planned, mounted, is_missed) in [
-            (line("big\\040disk/"), line(""), true),
-            (line("link"), String::new(), true),
-            (line("link"), line("big\\040disk"), false),
-            (line("link"), line("big\\040disk/data"), false),
-            (line("big"), String::new(), false),
-            (format!("#{}\n/dev/a / ext4\n/dev/c none swap", line("link")), String::new(), false),
-        ] {
-            let found = unmounted(&root.join("link/data"), &planned, &mounted);
-            assert_eq!(found.as_ref(), is_missed.then_some(&disk), "{planned} {mounted}");
-        }
-    }
 }

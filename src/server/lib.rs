@@ -13,6 +13,7 @@ mod first_start;
 mod freed_memory;
 pub mod invited;
 mod missing_files;
+mod mounts;
 mod named_peers;
 mod observer;
 mod peer_port;

@@ -310,7 +310,7 @@ step_full_disks() {
     export TEST_LOG
     export -f rust_tests
     unshare --map-root-user --mount bash -o pipefail -c 'rust_tests "$@"' - \
-        "${TEST_BUILD[@]}" --tests -- --ignored disk_space:: compactions::tests::after_a_full_disk
+        "${TEST_BUILD[@]}" --tests -- --ignored disk_space:: data_folder:: compactions::tests::after_a_full_disk
 }
 
 step_simulator() {

@@ -14,6 +14,7 @@ use crate::disk_faults::stop_and_find_file;
 use crate::http::{Request, ask};
 use crate::large_values::{value, value_files, write};
 use crate::process::{command, eventually};
+use crate::shell::NodeShell;
 
 const KEYS: usize = 10;
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -468,4 +469,27 @@ async fn keys_come_back_although_all_nodes_have_lacked_their_files() {
     ends(&cluster, 0, "cluster repair --accept-loss").await;
     ends(&cluster, 0, &format!("backup restore {target} --only-missing")).await;
     assert_all_keys(&cluster, 0, "all").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mount namespaces"]
+async fn a_node_refuses_to_start_below_a_disk_that_is_not_mounted() {
+    let mut shell = NodeShell::start().await;
+    shell.cluster.sigterm(0).await;
+    let node = &shell.cluster.nodes[0];
+    let settings = node.settings();
+    let dir = node.data_dir();
+    fs::write(shell.path("fstab"), format!("/dev/absent {} ext4 nofail 0 2\n", dir.display()))
+        .expect("written");
+    // systemd binds each of `ReadWritePaths` onto itself.
+    let start = format!(
+        "unshare --map-root-user --mount sh -c 'mount --bind fstab /etc/fstab && mount --bind {dir} {dir} && \
+         exec env -u STARLING_NODE -u STARLING_TOKEN_FILE timeout 60 starling server --config {}'",
+        settings.display(),
+        dir = dir.display()
+    );
+    assert!(shell.fails(&start).await.contains("is not mounted, so the data"));
+    fs::remove_dir_all(&dir).expect("removed");
+    fs::create_dir(&dir).expect("created");
+    assert!(shell.fails(&start).await.contains("has no data, and the disk"));
 }
