@@ -136,7 +136,8 @@ pub struct BucketView<Policy = Resolve> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "GroupView")]
     pub group: Option<GroupView>,
-    /// Only in the response to a PUT or PATCH: why no value has a term in an index that it declares, and what to do.
+    /// Only in the response to a change: that stored keys don't get its new `ttl`, or why no value has a term in an index
+    /// that it declares, and what to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub hint: Option<String>,

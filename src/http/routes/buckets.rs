@@ -116,13 +116,14 @@ pub async fn change(
         call.subject = Some(subject(&bucket, &audit::summary(change), accepts_loss));
     }
     let declared = index_names(change.as_ref().and_then(|change| change.indexes.as_ref()));
+    let old_ttl = app.service.bucket(&bucket)?.ttl;
     let (mut view, goes_on) = match change {
         Some(change) if accepts_loss => {
             app.service.set_up_bucket(bucket.clone(), change.into(), true).await?
         }
         change => app.service.change_bucket(bucket.clone(), change).await?,
     };
-    view.hint = hints::of_declarations(app, call, (&bucket, &view), &declared).await;
+    view.hint = hints::of_change(app, call, (&bucket, &view), &declared, old_ttl).await;
     Ok(changed((view, goes_on)))
 }
 
@@ -141,11 +142,12 @@ pub async fn patch(
     let patch: BucketPatch = json::parse_patch(call, body).await?;
     call.subject = Some(subject(&bucket, &audit::whole(&patch), accepts_loss));
     let declared = index_names(patch.indexes.as_ref());
+    let old_ttl = app.service.bucket(&bucket)?.ttl;
     let (mut view, goes_on) = match accepts_loss {
         true => app.service.set_up_bucket(bucket.clone(), patch, false).await?,
         false => app.service.patch_bucket(bucket.clone(), patch).await?,
     };
-    view.hint = hints::of_declarations(app, call, (&bucket, &view), &declared).await;
+    view.hint = hints::of_change(app, call, (&bucket, &view), &declared, old_ttl).await;
     Ok(changed((view, goes_on)))
 }
 

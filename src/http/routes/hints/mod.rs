@@ -1,7 +1,7 @@
-//! Explains why a query, an index or a bound matches nothing, or too much.
+//! Explains why a query, an index or a bound matches nothing, or too much, and which keys a new `ttl` skips.
 //!
 //! Most explanations need *probes*: further reads under the caller's key prefix. Tenants are not charged for probes.
-//! A probe that fails or is late gives no hint. No hint contains a queried value, because clients log each distinct
+//! A probe that fails or is late gives no hint about an index. No hint contains a queried value, because clients log each distinct
 //! hint once.
 
 mod fields;
@@ -21,7 +21,7 @@ use starling_node::operation::{
     Freshness, IndexQuery, List, ListAnswer, QueryParts, RequestOptions, Selection, Service,
     WriteAnswer,
 };
-use starling_types::{Bucket, IndexName, Order};
+use starling_types::{Bucket, IndexName, Order, Ttl};
 
 /// The time for all probes of one request.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -97,20 +97,28 @@ pub(crate) async fn of_query(
     Some(hint)
 }
 
-/// Explains the `declared` indexes that are ready, and have no terms although the bucket has values. The caller is an
-/// admin, and so may read all keys.
-pub(crate) async fn of_declarations(
+/// Explains a change of a bucket: a `ttl` that differs from `old_ttl`, and the `declared` indexes that are ready, and have
+/// no terms although the bucket has values. The caller is an admin, and so may read all keys.
+pub(crate) async fn of_change(
     app: &App,
     call: &Call<'_>,
     (bucket, view): (&Bucket, &BucketView),
     declared: &[String],
+    old_ttl: Option<Ttl>,
 ) -> Option<String> {
     let deadline = Instant::now() + PATIENCE;
     let (request_id, freshness) = (call.request_id.clone(), Freshness::default());
     let terms = RequestOptions { level: None, sloppy: None, deadline, request_id, freshness };
     let probes = Probes::new(&*app.service, bucket, Bytes::new(), terms);
+    let mut hints = Vec::new();
+    if view.ttl.map(Ttl::ms) != old_ttl.map(Ttl::ms) {
+        let sample = timeout_at(deadline, Box::pin(probes.sample(""))).await;
+        // This hint is given unless the probe proves it needless.
+        if !sample.is_ok_and(|sample| sample.is_some_and(|it| it.is_empty())) {
+            hints.push(of_new_ttl(bucket, old_ttl, view.ttl));
+        }
+    }
     let explain = async {
-        let mut hints = Vec::new();
         for (name, index) in &view.indexes {
             if declared.iter().any(|it| it == name.as_str())
                 && view.index_states.get(name) == Some(&IndexState::Ready)
@@ -121,9 +129,18 @@ pub(crate) async fn of_declarations(
                     .push(format!("no value has a term in index {name} of {bucket}: {}", why.text));
             }
         }
-        (!hints.is_empty()).then(|| hints.join("; "))
     };
-    timeout_at(deadline, Box::pin(explain)).await.ok()?
+    drop(timeout_at(deadline, Box::pin(explain)).await);
+    (!hints.is_empty()).then(|| hints.join("; "))
+}
+
+fn of_new_ttl(bucket: &Bucket, old: Option<Ttl>, new: Option<Ttl>) -> String {
+    let is_longer = old.is_some_and(|old| new.is_none_or(|new| new.ms() > old.ms()));
+    let flag = if is_longer { " --extend" } else { "" };
+    format!(
+        "the keys that are stored in {bucket} keep their old expiry, also when they are edited. \
+         `starling bucket apply-ttl {bucket}{flag}` applies the new ttl to them"
+    )
 }
 
 /// The explanation of an index without terms.
