@@ -220,17 +220,8 @@ fn values_and_siblings_round_trip_through_the_command_line() {
     put.stdin.take().expect("piped").write_all(b"\xff\0").expect("written");
     assert!(put.wait().expect("ends").success());
     assert_eq!(dev.client(3, &["get", "b", ".."]).stdout, b"\xff\0");
-    // An empty stdin may be a mistake, so `put` warns about it. An explicit empty argument causes no warning.
-    for (arguments, says_so) in [
-        (&["put", "b", "empty"][..], true),
-        (&["put", "b", "empty", "-"], true),
-        (&["put", "b", "empty", ""], false),
-    ] {
-        let empty = dev.client(1, arguments);
-        assert_code(&empty, 0);
-        assert_eq!(stderr(&empty).contains("stdin was empty"), says_so, "{arguments:?}");
-        assert_eq!(dev.client(2, &["get", "b", "empty"]).stdout, b"");
-    }
+    assert_code(&dev.client(1, &["put", "b", "empty", ""]), 0);
+    assert_eq!(dev.client(2, &["get", "b", "empty"]).stdout, b"");
     assert_code(&dev.client(1, &["delete", "b", ".."]), 0);
     assert_code(&dev.client(1, &["get", "b", ".."]), 1);
 
@@ -412,8 +403,8 @@ fn properties_of_buckets_are_shown_changed_and_reset() {
     let wrong = dev.client(1, &["bucket", "set", "b", "--w", "4"]);
     assert_code(&wrong, 1);
     assert!(stderr(&wrong).contains("w is wrong"), "{}", stderr(&wrong));
-    assert_eq!(row(&dev.client(1, &["bucket", "reset", "b"]), "b"), defaults);
-    let moves = dev.client(1, &["bucket", "set", "b", "--n", "2"]);
+    assert_eq!(row(&dev.client(1, &["bucket", "reset", "b", "--yes"]), "b"), defaults);
+    let moves = dev.client(1, &["bucket", "set", "b", "--n", "2", "--yes"]);
     assert_eq!(row(&moves, "b")[1], "2");
     assert!(stderr(&moves).contains("its data moves"), "{}", stderr(&moves));
 }

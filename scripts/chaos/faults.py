@@ -305,7 +305,7 @@ def change_n(aim: Aim) -> str:
     """a bucket gets 3, 4 or 5 replicas"""
     lab, bucket = aim.lab, aim.dice.choice(aim.buckets)
     n = aim.dice.choice([n for n in (3, 4, 5) if n <= len(lab.members) and n != lab.bucket(bucket).get("n")])
-    lab.insist(aim.nodes[-1], "bucket", "set", bucket, "--n", str(n))
+    lab.insist(aim.nodes[-1], "bucket", "set", bucket, "--n", str(n), "--yes")
     return f"{bucket} gets {n} replicas"
 
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use futures_util::future::try_join_all;
 use futures_util::{TryStreamExt, stream};
-
+use object_store::path::Path;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -27,10 +27,12 @@ pub struct Copying<'a> {
     pub plan: &'a BackupPlan,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug)]
 pub struct Copied {
     pub files: u64,
     pub bytes: u64,
+    /// The files that the target had already.
+    pub shared: Vec<Path>,
 }
 
 impl Copying<'_> {
@@ -44,11 +46,13 @@ impl Copying<'_> {
         wait_for_deletions(self.target).await?;
         let present = self.target.files().await?;
         let mut lacking = Vec::new();
+        let mut shared = Vec::new();
         for (node, manifest) in nodes.iter().zip(&manifests) {
             let is_new =
                 |file: &&SavedFile| present.get(&file_path(&node.id, file)) != Some(&file.bytes);
-            let new = manifest.files.iter().filter(is_new);
-            lacking.extend(new.enumerate().map(|(turn, file)| (turn, node, file)));
+            let (new, old): (Vec<_>, Vec<_>) = manifest.files.iter().partition(is_new);
+            lacking.extend(new.into_iter().enumerate().map(|(turn, file)| (turn, node, file)));
+            shared.extend(old.into_iter().map(|file| file_path(&node.id, file)));
         }
         // Interleave the nodes, because a node deletes a checkpoint that is not read for a while.
         lacking.sort_by_key(|(turn, ..)| *turn);
@@ -59,7 +63,7 @@ impl Copying<'_> {
                 self.copy_file(node, file, &*bar)
             })
             .await?;
-        Ok(Copied { files: lacking.len() as u64, bytes })
+        Ok(Copied { files: lacking.len() as u64, bytes, shared })
     }
 
     /// Waits until the nodes have hashed their files. Each round polls all nodes, which keeps their checkpoints alive.

@@ -38,8 +38,8 @@ pub struct CreateOptions {
     pub only: Option<NodeId>,
     /// How many files are copied at once.
     pub jobs: u16,
-    /// Has the cluster's status show the backup.
-    pub tells_cluster: bool,
+    /// Set by the recorder, which tells the cluster of the backup only after it has verified it.
+    pub by_recorder: bool,
 }
 
 /// One attempt, with checkpoints of its own.
@@ -61,6 +61,8 @@ pub struct Created {
     pub copied: Copied,
     /// `None`: other commands have yet to copy their nodes.
     pub completion: Option<Completion>,
+    /// Fails if Object Lock does not cover all files. The backup can be restored all the same.
+    pub locked: anyhow::Result<()>,
 }
 
 /// Makes a backup. Returns `None` if it was stopped.
@@ -121,6 +123,13 @@ impl BackupAttempt<'_> {
         };
         let copying = Copying { target: self.target, name: &name, plan: &plan };
         let copied = copying.copy(nodes, self.options.jobs).await?;
+        let locked = self.target.lock_like(&plan_path(&name), &copied.shared).await;
+        let locked = locked.with_context(|| {
+            format!(
+                "backup {name} is stored, but Object Lock may protect its older files for too short a time. The \
+                 credentials need s3:GetObjectRetention and s3:PutObjectRetention"
+            )
+        });
         let completion = copying.complete().await?;
         if self.options.only.is_some() {
             nodes[0].release("checkpoints", plan.id).await;
@@ -135,7 +144,7 @@ impl BackupAttempt<'_> {
             note!(self.target, "can't delete the unfinished backups: {}", in_one_line(&error));
         }
         if completion.is_some()
-            && self.options.tells_cluster
+            && !self.options.by_recorder
             && coverage::gaps(&plan).is_empty()
             && let Err(error) = note_backup(&self.nodes.client()?).await
         {
@@ -145,7 +154,7 @@ impl BackupAttempt<'_> {
                 in_one_line(&error)
             );
         }
-        Ok(Created { name, plan, copied, completion })
+        Ok(Created { name, plan, copied, completion, locked })
     }
 
     /// Makes the checkpoints, and stores the plan.
@@ -154,6 +163,7 @@ impl BackupAttempt<'_> {
         let existing = self.target.backups().await?;
         let mut plan = self.members.make_checkpoints(self.id, now_ms()).await?;
         plan.is_shared = self.options.only.is_some();
+        plan.by_recorder = self.options.by_recorder;
         let gaps = coverage::gaps(&plan);
         if !gaps.is_empty() && !self.options.partial {
             let cause = match plan.absent.is_empty() {
@@ -229,7 +239,8 @@ impl BackupAttempt<'_> {
         found.with_context(|| format!("--only {node}: the cluster has no such node"))
     }
 
-    /// Deletes the unfinished backups of this cluster that are older than this one, and their checkpoints.
+    /// Deletes the unfinished backups of this cluster that are older than this one, and their checkpoints. A recorder
+    /// deletes only those of recorders.
     async fn remove_abandoned(&self, completed: &str) -> anyhow::Result<()> {
         let mut abandoned = Vec::new();
         let backups = self.target.backups_in_order().await?.into_iter().rev();
@@ -238,6 +249,7 @@ impl BackupAttempt<'_> {
             if !folder.is_complete
                 && let Some(plan) = plan
                 && plan.cluster_id == self.members.cluster_id
+                && (plan.by_recorder || !self.options.by_recorder)
             {
                 self.members.release("checkpoints", plan.id).await;
                 abandoned.push(name);

@@ -33,11 +33,7 @@ pub async fn delete_named(target: &BackupTarget, name: &str) -> anyhow::Result<u
 
 /// The backups that are older than the latest `keep` intact ones of their cluster. A partial or damaged backup must not
 /// displace a good one.
-pub async fn older_than_latest(
-    target: &BackupTarget,
-    keep: usize,
-    only_cluster: Option<&str>,
-) -> anyhow::Result<Vec<String>> {
+pub async fn older_than_latest(target: &BackupTarget, keep: usize) -> anyhow::Result<Vec<String>> {
     let (backups, files) = (target.backups_in_order().await?, target.files().await?);
     if backups.is_empty() {
         note!(target, "warning: {} has no backups", target.name);
@@ -55,8 +51,7 @@ pub async fn older_than_latest(
             // The backup's cluster is unknown, so delete it only if every cluster has `keep` newer backups.
             None => !kept.is_empty() && kept.values().all(|count| *count == keep),
         };
-        let is_meant = only_cluster.is_none_or(|only| backup.cluster() == Some(only));
-        older.extend((is_older && is_meant).then(|| backup.name.clone()));
+        older.extend(is_older.then(|| backup.name.clone()));
     }
     older.reverse();
     Ok(older)
@@ -72,7 +67,7 @@ pub async fn delete(target: &BackupTarget, names: &[String]) -> anyhow::Result<u
         // that is older than an intact one can safely be deleted without the marker. If the newer backup no longer
         // lists a file, the node has discarded that file for good, so no `create` relies on it.
         Err(refusal) => {
-            let replaced = older_than_latest(target, 1, None).await?;
+            let replaced = older_than_latest(target, 1).await?;
             if names.iter().any(|name| !replaced.contains(name)) {
                 return Err(refusal.context(
                     "nothing was deleted: while the target takes no uploads, only backups that are older than a \

@@ -90,6 +90,9 @@ pub struct BackupPlan {
     pub absent: BTreeMap<NodeId, String>,
     /// Each node is copied by a command of its own, with `--only`.
     pub is_shared: bool,
+    /// A recorder has made it, and may delete it.
+    #[serde(default)]
+    pub by_recorder: bool,
     /// The backups that existed when this one began, and whose names sort after its own. Empty unless a clock was wrong.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub follows: BTreeSet<String>,

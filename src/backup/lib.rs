@@ -19,6 +19,7 @@ pub mod follow;
 pub mod history;
 mod indexes;
 mod limits;
+mod locks;
 mod marker;
 mod members;
 pub mod naming;

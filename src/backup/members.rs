@@ -198,6 +198,7 @@ impl BackupMembers {
             groups,
             absent: self.absent.clone(),
             is_shared: false,
+            by_recorder: false,
             follows: BTreeSet::new(),
         })
     }

@@ -75,20 +75,22 @@ enum PropertyStep {
     Declare,
 }
 
+/// Fetches the default properties, by asking for a name that no bucket has. `None` if the token may not read them.
+pub async fn defaults(client: &Client) -> anyhow::Result<Option<Value>> {
+    let unused: u128 = StdRng::try_from_rng(&mut SysRng)?.random();
+    let response =
+        client.send_patiently(|| client.request("GET", &format!("/v1/buckets/{unused}"))).await?;
+    (response.status != StatusCode::FORBIDDEN).then(|| json_of(&response)).transpose()
+}
+
 impl ClusterBuckets {
-    /// Fetches the cluster's bucket properties. Gets the defaults by asking for a name that no bucket has.
+    /// Fetches the cluster's bucket properties.
     pub async fn ask(client: &Client) -> anyhow::Result<Self> {
-        let unused: u128 = StdRng::try_from_rng(&mut SysRng)?.random();
         let cluster: ClusterView = client.get_patiently("/v1/cluster").await?;
         let listed: UntypedBuckets = client.get_patiently("/v1/buckets").await?;
-        let defaults = client
-            .send_patiently(|| client.request("GET", &format!("/v1/buckets/{unused}")))
-            .await?;
         Ok(Self {
             own: listed.buckets,
-            defaults: (defaults.status != StatusCode::FORBIDDEN)
-                .then(|| json_of(&defaults))
-                .transpose()?,
+            defaults: defaults(client).await?,
             is_declared_only: cluster.declared_only,
             finished_drops: cluster.finished_drops,
             knows_declared: cluster.feature_level >= DROPS_SINCE.get(),

@@ -15,6 +15,7 @@ use object_store::prefix::PrefixStore;
 use object_store::{Certificate, ClientOptions, ObjectStore, RetryConfig};
 use tokio::time::{Instant, sleep};
 
+use super::locks::LockClient;
 use starling_admin::errors::{WrongUsage, in_one_line};
 use starling_admin::note;
 use starling_admin::progress::Progress;
@@ -43,12 +44,13 @@ pub struct S3Refusal {
 
 /// A server that speaks S3.
 pub struct S3Server {
-    /// Sends checksums with uploads, as Object Lock requires, and deletes in bulk.
+    /// Sends checksums with uploads, as Object Lock requires.
     full: Arc<dyn ObjectStore>,
-    /// A client without checksums and bulk deletes, which some servers reject.
+    /// A client without checksums, which some servers reject.
     plain: Arc<dyn ObjectStore>,
-    /// For each [`S3Call`]: whether the server needs the `plain` client.
-    needs_plain: [AtomicBool; 3],
+    /// Whether uploads need the `plain` client.
+    needs_plain: AtomicBool,
+    pub locks: Option<LockClient>,
     /// Whether the server has ever responded. Until it has, a failed connection is not retried, because the address or
     /// certificate is probably wrong.
     is_reached: AtomicBool,
@@ -59,9 +61,8 @@ pub struct S3Server {
 /// The kinds of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum S3Call {
-    Read,
-    Write,
-    Delete,
+    Upload,
+    Other,
 }
 
 impl S3Server {
@@ -75,23 +76,38 @@ impl S3Server {
         let prefix = object_store::path::Path::parse(prefix).ok().filter(|_| !bucket.is_empty());
         let wrong = || WrongUsage(format!("\"s3://{place}\" must be s3://BUCKET/PREFIX"));
         let prefix = prefix.ok_or_else(wrong)?;
-        let s3 = configured(uses_instance_role)?.with_bucket_name(bucket);
+        // A bulk delete would report throttling within a response with status 200.
+        let s3 = configured(uses_instance_role)?.with_disable_bulk_delete(true);
+        let connector = Connector { authorities: authorities()? };
+        let options = client_options(&s3)?;
+        let s3 = s3.with_bucket_name(bucket).with_client_options(options.clone());
+        let s3 = s3.with_http_connector(connector.clone());
         // The S3 client uses the process-wide crypto provider. Installing one fails only if there is one already.
         drop(Arc::unwrap_or_clone(starling_tls::provider()).install_default());
-        let build = |s3: AmazonS3Builder| {
-            let s3 = s3.build().with_context(|| format!("can't open s3://{place}"))?;
-            anyhow::Ok(Arc::new(PrefixStore::new(s3, prefix.clone())))
-        };
         let full = match s3.get_config_value(&S3Setting::Checksum) {
             Some(_) => s3.clone(),
             None => s3.clone().with_checksum_algorithm(Checksum::SHA256),
         };
-        Ok(Self::of(build(full)?, build(s3.with_disable_bulk_delete(true))?, Arc::clone(progress)))
+        let failed = || format!("can't open s3://{place}");
+        let full = full.build().with_context(failed)?;
+        let plain = s3.build().with_context(failed)?;
+        let below_prefix = |s3| Arc::new(PrefixStore::new(s3, prefix.clone()));
+        let server =
+            Self::of(below_prefix(full.clone()), below_prefix(plain), Arc::clone(progress));
+        let locks = LockClient { signer: full, http: connector.connect(&options)?, prefix };
+        Ok(Self { locks: Some(locks), ..server })
     }
 
     pub fn of(full: Arc<dyn ObjectStore>, plain: Arc<dyn ObjectStore>, progress: Progress) -> Self {
-        let (needs_plain, is_reached, has_warned) = Default::default();
-        Self { full, plain, needs_plain, is_reached, has_warned, progress }
+        Self {
+            full,
+            plain,
+            needs_plain: AtomicBool::new(false),
+            locks: None,
+            is_reached: AtomicBool::new(false),
+            has_warned: AtomicBool::new(false),
+            progress,
+        }
     }
 
     /// Runs `request` with retries. The closure gets a timeout, after which it must fail with [`Hanging`].
@@ -100,24 +116,17 @@ impl S3Server {
         kind: S3Call,
         request: impl AsyncFn(&dyn ObjectStore, Duration) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let needs_plain = &self.needs_plain[kind as usize];
-        if needs_plain.load(Ordering::Relaxed) {
+        if kind == S3Call::Other {
+            return self.repeat(&*self.full, &request).await;
+        }
+        if self.needs_plain.load(Ordering::Relaxed) {
             return self.repeat(&*self.plain, &request).await;
         }
-        let is_unknown = |error: &anyhow::Error| match kind {
-            S3Call::Read => false,
-            S3Call::Write => matches!(status_of(error), Some(400 | 405 | 501)),
-            S3Call::Delete => matches!(status_of(error), Some(400..=405 | 501)),
-        };
         match self.repeat(&*self.full, &request).await {
-            Err(refusal) if is_unknown(&refusal) => {
-                let plain = self.repeat(&*self.plain, &request).await;
-                // If both clients fail, report the first error. For a delete, report the second one: a server without
-                // bulk deletes may respond to the first client with 404, which would look like a file that is already
-                // gone.
-                let done =
-                    plain.map_err(|error| if kind == S3Call::Delete { error } else { refusal })?;
-                needs_plain.store(true, Ordering::Relaxed);
+            Err(refusal) if matches!(status_of(&refusal), Some(400 | 405 | 501)) => {
+                // If both clients fail, report the first error.
+                let done = self.repeat(&*self.plain, &request).await.map_err(|_| refusal)?;
+                self.needs_plain.store(true, Ordering::Relaxed);
                 Ok(done)
             }
             outcome => outcome,
@@ -174,7 +183,7 @@ fn cause_of<E: std::error::Error + 'static>(error: &anyhow::Error) -> Option<&E>
 }
 
 /// The HTTP status of a failed request.
-fn status_of(error: &anyhow::Error) -> Option<u16> {
+pub fn status_of(error: &anyhow::Error) -> Option<u16> {
     match cause_of(error) {
         Some(object_store::Error::Unauthenticated { .. }) => Some(401),
         Some(object_store::Error::PermissionDenied { .. }) => Some(403),
@@ -201,11 +210,25 @@ fn with_advice(error: anyhow::Error) -> anyhow::Error {
 fn configured(uses_instance_role: bool) -> anyhow::Result<AmazonS3Builder> {
     // The library's retries repeat requests that can never succeed, and don't cover requests that hang.
     let retry = RetryConfig { max_retries: 1, ..RetryConfig::default() };
-    let mut s3 = AmazonS3Builder::from_env().with_retry(retry);
+    let s3 = AmazonS3Builder::from_env().with_retry(retry);
     if !uses_instance_role && !has_credentials(&s3) {
         let why = "S3 needs credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use the role of this \
                    EC2 instance with --instance-role";
         return Err(WrongUsage(why.into()).into());
+    }
+    Ok(s3)
+}
+
+/// The options of HTTP connections, from the environment. The builder does not give its own away.
+fn client_options(s3: &AmazonS3Builder) -> anyhow::Result<ClientOptions> {
+    let mut options = ClientOptions::new();
+    for (name, value) in std::env::vars_os() {
+        let name = name.to_string_lossy();
+        if name.starts_with("AWS_")
+            && let Ok(S3Setting::Client(setting)) = name.to_lowercase().parse()
+        {
+            options = options.with_config(setting, value.to_string_lossy());
+        }
     }
     let endpoints = [S3Setting::S3Endpoint, S3Setting::Endpoint];
     let endpoint = endpoints.iter().find_map(|setting| s3.get_config_value(setting));
@@ -213,9 +236,9 @@ fn configured(uses_instance_role: bool) -> anyhow::Result<AmazonS3Builder> {
         let url = reqwest::Url::parse(&endpoint).ok();
         let url = url.filter(|url| matches!(url.scheme(), "http" | "https"));
         let why = format!("AWS_ENDPOINT_URL must begin with http:// or https://: {endpoint:?}");
-        s3 = s3.with_allow_http(url.ok_or(WrongUsage(why))?.scheme() == "http");
+        options = options.with_allow_http(url.ok_or(WrongUsage(why))?.scheme() == "http");
     }
-    Ok(s3.with_http_connector(Connector { authorities: authorities()? }))
+    Ok(options)
 }
 
 /// The certificates in the file that `AWS_CA_BUNDLE` names.
@@ -232,7 +255,7 @@ fn authorities() -> anyhow::Result<Vec<Certificate>> {
 }
 
 /// Adds certificate authorities and a timeout setting to the client options from the environment.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Connector {
     authorities: Vec<Certificate>,
 }

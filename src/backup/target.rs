@@ -184,7 +184,7 @@ impl BackupTarget {
                 spawn_blocking(move || files_below(&root, &folder, parse)).await?
             }
             None => {
-                self.call(S3Call::Read, async |store, patience| {
+                self.call(S3Call::Other, async |store, patience| {
                     let (mut objects, mut all) = (store.list(Some(&folder.into())), Vec::new());
                     while let Some(object) = within(patience, objects.next()).await? {
                         all.extend(parse(object?));
@@ -199,7 +199,7 @@ impl BackupTarget {
 
     /// The names of the folders directly below a folder, sorted.
     pub async fn folders(&self, folder: &str) -> anyhow::Result<BTreeSet<String>> {
-        let listed = self.call(S3Call::Read, async |store, patience| {
+        let listed = self.call(S3Call::Other, async |store, patience| {
             let Some(root) = self.folder() else {
                 let listed =
                     within(patience, store.list_with_delimiter(Some(&folder.into()))).await??;
@@ -243,7 +243,7 @@ impl BackupTarget {
 
     /// The bytes of an object; `None` if it does not exist.
     pub async fn get(&self, path: &ObjectPath) -> anyhow::Result<Option<Bytes>> {
-        let read = self.call(S3Call::Read, async |store, patience| {
+        let read = self.call(S3Call::Other, async |store, patience| {
             let found = match within(patience, store.get(path)).await? {
                 Err(object_store::Error::NotFound { .. }) => return Ok(None),
                 found => found?,
@@ -262,7 +262,7 @@ impl BackupTarget {
 
     /// Stores an object. It appears whole or not at all.
     pub async fn put(&self, path: &ObjectPath, bytes: Bytes) -> anyhow::Result<()> {
-        let stored = self.call(S3Call::Write, async |store, patience| {
+        let stored = self.call(S3Call::Upload, async |store, patience| {
             self.create_subfolder(path).await?;
             // The library does not report upload progress, so scale the timeout by the size.
             let periods = 1 + bytes.len() as u64 / (30 * SLOWEST_UPLOAD);
@@ -274,7 +274,7 @@ impl BackupTarget {
 
     /// Deletes an object, if it exists.
     pub async fn remove(&self, path: &ObjectPath) -> anyhow::Result<()> {
-        let removed = self.call(S3Call::Delete, async |store, patience| {
+        let removed = self.call(S3Call::Other, async |store, patience| {
             Ok(within(patience, store.delete(path)).await??)
         });
         match removed.await {
@@ -341,7 +341,10 @@ fn is_half_written(name: &str) -> bool {
     name.rsplit_once('#').is_some_and(|(_, number)| number.parse::<u32>().is_ok())
 }
 
-async fn within<T>(patience: Duration, work: impl Future<Output = T>) -> Result<T, Hanging> {
+pub(super) async fn within<T>(
+    patience: Duration,
+    work: impl Future<Output = T>,
+) -> Result<T, Hanging> {
     timeout(patience, work).await.map_err(|_| Hanging)
 }
 

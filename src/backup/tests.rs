@@ -15,7 +15,9 @@ use tokio::time::{Instant, sleep};
 use super::catalog::{completion_path, file_path, manifest_path, plan_path};
 use super::delete::{delete, older_than_latest};
 use super::documents::{BackupPlan, Completion};
+use super::follow::backups::{Schedule, outdated};
 use super::marker::wait_for_deletions;
+use super::naming::now_ms;
 use super::order::followed_by;
 use super::s3::{Hanging, S3Call, S3Refusal, S3Server};
 use super::target::{BackupTarget, TargetStorage};
@@ -49,12 +51,23 @@ fn file(name: &str) -> SavedFile {
 
 /// Stores a backup with one data file, in the order of `create`.
 async fn create(target: &BackupTarget, name: &str, cluster: &str, data: &str) {
+    create_edited(target, name, cluster, data, |_| {}).await;
+}
+
+async fn create_edited(
+    target: &BackupTarget,
+    name: &str,
+    cluster: &str,
+    data: &str,
+    edit: impl FnOnce(&mut BackupPlan),
+) {
     let follows = followed_by(name, target.backups().await.expect("listed").into_keys());
     let plan = json!({
         "id": "1".repeat(32), "begun_ms": 1, "cluster_id": cluster, "partitions": 1, "buckets": {}, "defaults": {},
         "nodes": {"a": []}, "groups": {}, "absent": {}, "is_shared": false, "follows": follows
     });
-    let plan: BackupPlan = serde_json::from_value(plan).expect("a plan");
+    let mut plan: BackupPlan = serde_json::from_value(plan).expect("a plan");
+    edit(&mut plan);
     target.write(&plan_path(name), &plan).await.expect("stored");
     let manifest = Manifest { hash: String::new(), files: vec![file(data)] };
     target.write(&manifest_path(name, &node()), &manifest).await.expect("stored");
@@ -77,9 +90,9 @@ async fn backups_are_ordered_by_creation_and_not_by_name() {
             create(&target, name, "c", name).await;
         }
         assert_eq!(target.choose(None).await.expect("there is one").name, made[3]);
-        assert_eq!(older_than_latest(&target, 1, None).await.expect("listed"), made[..3]);
+        assert_eq!(older_than_latest(&target, 1).await.expect("listed"), made[..3]);
         delete(&target, &[made[1].into()]).await.expect("deleted");
-        assert_eq!(older_than_latest(&target, 1, None).await.expect("listed"), [made[0], made[2]]);
+        assert_eq!(older_than_latest(&target, 1).await.expect("listed"), [made[0], made[2]]);
     }
 }
 
@@ -91,8 +104,33 @@ async fn keep_counts_the_whole_backups_of_each_cluster() {
         create(&target, name, cluster, name).await;
     }
     target.remove(&file_path(&node(), &file("5"))).await.expect("deleted");
-    assert_eq!(older_than_latest(&target, 1, None).await.expect("listed"), ["1", "3"]);
-    assert!(older_than_latest(&target, 2, None).await.expect("listed").is_empty());
+    assert_eq!(older_than_latest(&target, 1).await.expect("listed"), ["1", "3"]);
+    assert!(older_than_latest(&target, 2).await.expect("listed").is_empty());
+}
+
+#[tokio::test]
+async fn a_recorder_keeps_its_backups_by_age_and_by_number() {
+    let schedule = Schedule { every: "1h".parse().unwrap(), keep: "2h".parse().unwrap() };
+    for (ages_in_minutes, deleted) in [
+        (vec![240, 180, 121, 60, 0], vec!["0", "1"]),
+        // They were made more often.
+        (vec![130, 125, 30, 20, 10, 0], vec!["0"]),
+        // The recorder has paused, or its clock has jumped.
+        (vec![9_120, 9_060, 9_000, 0], vec!["0"]),
+    ] {
+        let target = target_on(Arc::new(InMemory::new()));
+        create(&target, "00-by-hand", "c", "hand").await;
+        create_edited(&target, "00-other", "lost", "other", |plan| plan.by_recorder = true).await;
+        for (name, minutes) in ages_in_minutes.iter().enumerate() {
+            let name = name.to_string();
+            let own = |plan: &mut BackupPlan| {
+                plan.by_recorder = true;
+                plan.begun_ms = now_ms() - minutes * 60_000;
+            };
+            create_edited(&target, &name, "c", &name, own).await;
+        }
+        assert_eq!(outdated(&target, "c", schedule).await.expect("listed"), deleted);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -127,7 +165,7 @@ async fn transient_failures_are_retried_for_ten_minutes() {
             }
             false => Ok(()),
         };
-        (server.call(S3Call::Write, request).await.is_ok(), began.elapsed().as_secs() / 60)
+        (server.call(S3Call::Upload, request).await.is_ok(), began.elapsed().as_secs() / 60)
     };
     assert_eq!(failing(503, 9).await, (true, 9));
     assert_eq!(failing(503, 60).await, (false, 10));
@@ -142,7 +180,7 @@ async fn transient_failures_are_retried_for_ten_minutes() {
         sleep(patience).await;
         Err(Hanging.into())
     };
-    assert_eq!(server.call(S3Call::Read, hanging_twice).await.expect("it ends").as_secs(), 120);
+    assert_eq!(server.call(S3Call::Other, hanging_twice).await.expect("it ends").as_secs(), 120);
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,8 +10,11 @@ use starling_client::Request;
 use super::exit::Outcome;
 use super::site::{self, list::SiteNames};
 use super::table::{Align, Table};
-use super::{bucket_contents, bucket_drop, exact_groups, index, level, output};
+use super::{
+    bucket_contents, bucket_drop, bucket_losses, bucket_ttl, exact_groups, index, level, output,
+};
 use crate::client::NodeArgs;
+use crate::consent::{self, Consent};
 use crate::output::tell;
 use starling_admin::client::{json, send};
 use starling_admin::features::{LIMITS, SITES};
@@ -31,7 +34,15 @@ pub(super) enum BucketCommand {
     /// Change some of a bucket's properties, and keep the others
     Set(SetArgs),
     /// Return a bucket to the defaults, and drop its indexes. A shared bucket stays shared
-    Reset(BucketArgs),
+    Reset(ResetArgs),
+    /// Give the bucket's ttl to its stored keys, counted from now
+    ///
+    /// A new ttl of a bucket applies only to later writes. This command touches each key that would outlive the ttl.
+    /// Clients may go on meanwhile. It can be interrupted and repeated.
+    #[command(
+        after_help = "Exit codes: 0 done; 1 failed; 2 wrong usage, or no consent; 4 done, except keys with siblings"
+    )]
+    ApplyTtl(bucket_ttl::ApplyTtlArgs),
     /// Delete all keys of a bucket, at all sites that share it
     Clear(bucket_contents::ClearArgs),
     /// Remove a bucket for good: its keys, its deletions and its properties
@@ -71,11 +82,22 @@ pub(super) struct SetArgs {
     #[command(flatten)]
     change: ChangeArgs,
     #[command(flatten)]
-    ending: site::list::EndingArgs,
+    consent: Consent,
+    /// Don't wait until this site and those that --sites leaves out have each other's writes
+    #[arg(long, requires = "sites")]
+    no_wait: bool,
     /// Set --exact, --documents or --group-by although nodes are down. If they have keys of the bucket, those leave the
     /// bucket: each node moves them into a file when it is back, and raises an alarm
     #[arg(long)]
     accept_loss: bool,
+    #[command(flatten)]
+    of: BucketArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct ResetArgs {
+    #[command(flatten)]
+    consent: Consent,
     #[command(flatten)]
     of: BucketArgs,
 }
@@ -118,7 +140,7 @@ struct ChangeArgs {
     /// The bucket must be empty
     #[arg(long, value_name = "TEXT", value_parser = separator)]
     group_by: Option<GroupBy>,
-    /// Default ttl of values, such as 30m (ms, s, m, h or d); `none`: no expiry
+    /// Default ttl of values, such as 30m (ms, s, m, h or d); `none`: no expiry. Stored keys keep their expiry: see `bucket apply-ttl`
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     ttl: Option<Lifetime>,
     /// Set a limit, or remove it with NAME=none; repeat for several. On each node: requests_per_second, bytes_per_second and
@@ -166,9 +188,8 @@ pub(super) async fn run(command: BucketCommand) -> anyhow::Result<Outcome> {
         BucketCommand::Drop(args) => bucket_drop::run(&args).await?,
         BucketCommand::Create(args) => set(args.properties, Some(true)).await?,
         BucketCommand::Set(args) => set(args, None).await?,
-        BucketCommand::Reset(args) => {
-            args.change(args.node.client()?.request("DELETE", &args.path())).await?;
-        }
+        BucketCommand::Reset(args) => reset(args).await?,
+        BucketCommand::ApplyTtl(args) => return bucket_ttl::run(&args).await,
     }
     Ok(Outcome::Done)
 }
@@ -181,51 +202,57 @@ async fn list(args: &ListArgs) -> anyhow::Result<()> {
     })
 }
 
+async fn reset(ResetArgs { consent, of }: ResetArgs) -> anyhow::Result<()> {
+    let client = of.node.client()?;
+    if !consent.yes
+        && let Some(action) = bucket_losses::of_reset(&client, &of.bucket).await?
+    {
+        consent::ask(&action).await?;
+    }
+    of.change(client.request("DELETE", &of.path())).await
+}
+
 async fn set(
-    SetArgs { change, ending, accept_loss, of }: SetArgs,
+    SetArgs { change, consent, no_wait, accept_loss, of }: SetArgs,
     declared: Option<bool>,
 ) -> anyhow::Result<()> {
-    let ChangeArgs {
-        n,
-        r,
-        w,
-        resolve,
-        sloppy,
-        changes,
-        exact,
-        documents,
-        ttl,
-        group_by,
-        limit,
-        sites,
-        min_revision,
-    } = change;
     let client = of.node.client()?;
-    if let Some(wanted) = &sites {
-        ending.prepare(&client, &of.bucket, wanted).await?;
+    let patch = BucketPatch { declared: declared.map(Some), ..change.into_patch() };
+    if !consent.yes
+        && let Some(action) = bucket_losses::of_patch(&client, &of.bucket, &patch).await?
+    {
+        consent::ask(&action).await?;
     }
-    let patch = BucketPatch {
-        n: n.map(Some),
-        r: r.map(Some),
-        w: w.map(Some),
-        resolve: resolve.map(Some),
-        sloppy: sloppy.map(Some),
-        changes: changes.map(Some),
-        ttl,
-        group_by,
-        exact: exact.map(Some),
-        documents: documents.map(Some),
-        declared: declared.map(Some),
-        indexes: None,
-        sites: sites.map(Some),
-        limits: limits::patch(&limit).map(Some),
-        min_revision,
-    };
+    if let Some(Some(wanted)) = &patch.sites {
+        site::list::drain_others(&client, &of.bucket, wanted, !no_wait).await?;
+    }
     let path = of.path() + if accept_loss { "?accept_loss=true" } else { "" };
     match of.change(client.request("PATCH", &path).json(&patch)).await {
         changed if patch.sites.is_some() => SITES.explain(&client, changed).await,
         changed if patch.limits.is_some() => LIMITS.explain(&client, changed).await,
         changed => changed,
+    }
+}
+
+impl ChangeArgs {
+    fn into_patch(self) -> BucketPatch {
+        BucketPatch {
+            n: self.n.map(Some),
+            r: self.r.map(Some),
+            w: self.w.map(Some),
+            resolve: self.resolve.map(Some),
+            sloppy: self.sloppy.map(Some),
+            changes: self.changes.map(Some),
+            ttl: self.ttl,
+            group_by: self.group_by,
+            exact: self.exact.map(Some),
+            documents: self.documents.map(Some),
+            declared: None,
+            indexes: None,
+            sites: self.sites.map(Some),
+            limits: limits::patch(&self.limit).map(Some),
+            min_revision: self.min_revision,
+        }
     }
 }
 
@@ -250,7 +277,11 @@ impl BucketArgs {
     /// Sends an update, and shows the bucket's new properties.
     async fn change(&self, request: Request) -> anyhow::Result<()> {
         let answer = send(request).await?;
-        self.show(&json(&answer)?)?;
+        let properties = json(&answer)?;
+        self.show(&properties)?;
+        if let Some(hint) = properties["hint"].as_str() {
+            tell!("starling: {hint}");
+        }
         if answer.status == StatusCode::ACCEPTED {
             tell!("its data moves; `starling cluster status` shows the progress");
         }

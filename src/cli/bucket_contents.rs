@@ -11,9 +11,10 @@ use tokio::time::timeout;
 use super::table::{Align, Table};
 use super::{level, output, site};
 use crate::client::NodeArgs;
+use crate::consent::{self, Consent};
 use crate::output::tell;
 use starling_admin::client::{Client, LONGEST, json as json_of};
-use starling_admin::errors::{Unanswered, WrongUsage, in_one_line};
+use starling_admin::errors::{Unanswered, in_one_line};
 use starling_admin::pages::{MAX_KEYS, Pages, run_batch};
 use starling_admin::words::counted;
 use starling_api::batch::OperationResult;
@@ -32,9 +33,8 @@ const COUNTING: Duration = Duration::from_secs(30);
 pub(super) struct ClearArgs {
     /// The bucket
     bucket: Bucket,
-    /// Really delete them. Without this, the command only counts them
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// How many replicas must answer
     #[arg(long, value_name = "LEVEL", value_parser = level::of_reads(), default_value = "quorum")]
     consistency: Level,
@@ -116,12 +116,10 @@ pub(super) async fn clear(args: &ClearArgs) -> anyhow::Result<()> {
             "starling: warning: {bucket} is shared with {sites}; clearing it deletes its keys at all sites that still share it"
         );
     }
-    if !args.yes {
+    if !args.consent.yes {
         let keys = describe_keys(&client, bucket).await?;
-        let why = format!(
-            "nothing was deleted: say --yes to clear bucket {bucket}, which deletes {keys} and any expired ones"
-        );
-        return Err(WrongUsage(why).into());
+        consent::ask(&format!("clear bucket {bucket}, which deletes {keys} and any expired ones"))
+            .await?;
     }
     let style = ProgressStyle::with_template("{spinner} deleted {human_pos} keys");
     let bar = ProgressBar::new_spinner().with_style(style.expect("a valid template"));

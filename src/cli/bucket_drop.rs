@@ -11,6 +11,7 @@ use super::bucket_contents::describe_keys;
 use super::output::{self, tell};
 use super::site;
 use crate::client::NodeArgs;
+use crate::consent::{self, Consent};
 use starling_admin::client::{Client, json as json_of, problem, read, send};
 use starling_admin::errors::WrongUsage;
 use starling_admin::features::ClusterCounters;
@@ -31,9 +32,8 @@ const ATTEMPTS: u32 = 60;
 pub(super) struct DropArgs {
     /// The bucket
     bucket: Bucket,
-    /// Really remove it. Without this, the command only counts its keys
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// Write the result as JSON
     #[arg(long)]
     json: bool,
@@ -43,27 +43,8 @@ pub(super) struct DropArgs {
 
 pub(super) async fn run(args: &DropArgs) -> anyhow::Result<()> {
     let (client, bucket) = (args.node.client()?, &args.bucket);
-    if !args.yes {
-        let before: BucketView<String> =
-            client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
-        let why = match &before.dropping {
-            Some(dropping) => format!(
-                "{}. With --yes, this command waits for the end",
-                describe(bucket, dropping)
-            ),
-            None if !before.sites.is_empty() => format!(
-                "{bucket} is shared with {}, and can't be dropped. To drop it here, first end the sharing with \
-                 `starling bucket set {bucket} --sites none --yes`. `starling bucket clear` deletes its keys at all sites",
-                site::list::join(&before.sites)
-            ),
-            None => {
-                let keys = describe_keys(&client, bucket).await?;
-                format!(
-                    "nothing was dropped: say --yes to remove bucket {bucket} and {keys} for good"
-                )
-            }
-        };
-        return Err(WrongUsage(why).into());
+    if !args.consent.yes {
+        ask(&client, bucket).await?;
     }
     let is_unused = is_unused(&client, bucket).await?;
     if let Some(dropping) = begin(&client, bucket).await?.dropping {
@@ -80,6 +61,25 @@ pub(super) async fn run(args: &DropArgs) -> anyhow::Result<()> {
         false => output::write_line(&format!("dropped {bucket}"))?,
     }
     Ok(())
+}
+
+async fn ask(client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
+    let before = client.bucket_view(bucket).await?;
+    let why = match &before.dropping {
+        Some(dropping) => {
+            format!("{}. With --yes, this command waits for the end", describe(bucket, dropping))
+        }
+        None if !before.sites.is_empty() => format!(
+            "{bucket} is shared with {}, and can't be dropped. To drop it here, first end the sharing with \
+             `starling bucket set {bucket} --sites none --yes`. `starling bucket clear` deletes its keys at all sites",
+            site::list::join(&before.sites)
+        ),
+        None => {
+            let keys = describe_keys(client, bucket).await?;
+            return consent::ask(&format!("remove bucket {bucket} and {keys} for good")).await;
+        }
+    };
+    Err(WrongUsage(why).into())
 }
 
 /// Whether the bucket has neither values nor properties, which suggests a typo. False if the check times out.

@@ -8,7 +8,7 @@ use starling_config::SettingsErrors;
 
 /// The section on exit codes in `--help`.
 pub(super) const CODES: &str = "\
-Exit codes: 0 done; 1 failed, or the key is not there, or no node answers; 2 wrong usage;
+Exit codes: 0 done; 1 failed, or the key is not there, or no node answers; 2 wrong usage, or no consent;
 3 `get` found siblings; 4 and 5 `cluster status --check` found a warning, or worse";
 
 /// The exit code for invalid settings under systemd (`EX_CONFIG`). The unit does not restart the node after this code.

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io::{IsTerminal, Read};
 use std::os::unix::ffi::OsStringExt;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use http::StatusCode;
 use serde_json::json;
@@ -15,8 +15,7 @@ use super::{level, output};
 use crate::client::{NodeArgs, show_context, show_etag};
 use crate::output::tell;
 use starling_admin::client::{KeyName, USUAL_DEADLINE, problem, send_write};
-use starling_admin::errors::NotUnique;
-use starling_admin::errors::doubted;
+use starling_admin::errors::{NotUnique, WrongUsage, doubted};
 use starling_api::edits::Edited;
 use starling_api::problem::Problem;
 use starling_types::printable::escape_line;
@@ -29,7 +28,7 @@ pub(super) struct PutArgs {
     bucket: String,
     /// The key
     key: OsString,
-    /// The value; `-` or nothing: read it from stdin
+    /// The value; `-` or nothing: read it from stdin, which must not be empty
     #[arg(allow_negative_numbers = true)]
     value: Option<OsString>,
     /// The media type to store with the value
@@ -76,18 +75,18 @@ pub(super) async fn run(args: PutArgs) -> anyhow::Result<Outcome> {
     let name = KeyName::parse(&args.bucket, &args.key)?;
     let is_given = args.value.as_ref().is_some_and(|value| value != "-");
     let value = value(args.value)?;
-    let is_empty_by_chance = value.is_empty() && !is_given;
+    // An unset variable, or a failed program before the pipe, must not empty a value.
+    ensure!(
+        is_given || !value.is_empty(),
+        WrongUsage("nothing was written, because stdin is empty. To store an empty value, pass '' as the value".into())
+    );
     let add_value = |mut request: Request| {
         if let Some(ttl) = args.ttl {
             request = request.header("starling-ttl", &ttl.to_string());
         }
         request.header("content-type", &args.content_type).body(value)
     };
-    let outcome = args.write.send("PUT", &name, IN_DOUBT, add_value).await?;
-    if is_empty_by_chance {
-        tell!("starling: stdin was empty, so the value that was stored is empty");
-    }
-    Ok(outcome)
+    args.write.send("PUT", &name, IN_DOUBT, add_value).await
 }
 
 /// Returns the argument's bytes, or reads stdin if the argument is absent or `-`.

@@ -135,7 +135,7 @@ fn wrong_use_ends_with_2() {
         "site add nyc",
         "site add none --url h:1",
         "bucket set b --sites none,nyc",
-        "bucket set b --n 2 --yes",
+        "bucket set b --n 2 --no-wait",
         "dev --nodes 0",
         "dev --base-port 70000",
         "cluster recover",

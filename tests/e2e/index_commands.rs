@@ -175,8 +175,7 @@ async fn duplicates_fail_a_unique_index_and_are_refused_once_it_is_ready() {
     std::fs::write(terminal.folder.path().join("users.csv"), "id,mail\neve,a\n").expect("written");
     terminal.fails("import users users.csv --key id", &refused).await;
     assert_eq!(terminal.words("find users by-mail").await, "ada bob");
-    let stderr = terminal.ends(0, "index create users by-mail /mail").await.1;
-    assert!(stderr.contains("no longer unique"), "{stderr}");
+    terminal.ends(0, "index create users by-mail /mail --yes").await;
     terminal.ends(0, r#"put users eve {"mail":"a"}"#).await;
 }
 
@@ -201,13 +200,13 @@ async fn a_restore_ends_with_the_indexes_of_the_backup() {
         terminal.ends(0, &format!("index create {bucket} later /v")).await;
     }
     for option in ["--keep-properties", "--prefix a"] {
-        let line = format!("backup restore saved --bucket users {option}");
+        let line = format!("backup restore saved --bucket users {option} --yes");
         terminal.fails(&line, &["\" is refused", "not-unique", "indexes alone"]).await;
     }
     terminal.ends(0, "backup restore saved --only-missing").await;
     assert_eq!(terminal.states("users").await, json!({"by-mail": "ready", "later": "ready"}));
 
-    terminal.ends(0, "backup restore saved").await;
+    terminal.ends(0, "backup restore saved --yes").await;
     assert_eq!(terminal.states("users").await, json!({"by-mail": "ready"}));
     assert_eq!(terminal.words("find users by-mail").await, "ada bob");
     assert_eq!(
@@ -224,7 +223,9 @@ async fn a_restore_ends_with_the_indexes_of_the_backup() {
             r#"put users ada {"mail":"b"}"#,
         ])
         .await;
-    terminal.all(&["backup restore saved", "backup restore saved --bucket users --as copy"]).await;
+    terminal
+        .all(&["backup restore saved --yes", "backup restore saved --bucket users --as copy --yes"])
+        .await;
     for bucket in ["users", "copy"] {
         assert_eq!(terminal.words(&format!("find {bucket} by-mail")).await, "ada bob");
     }
@@ -247,7 +248,7 @@ async fn a_restore_makes_a_bucket_with_a_unique_index_ordinary_again() {
         terminal.ends(0, &format!("bucket create {bucket} --exact true")).await;
         terminal.ends(0, &format!("index create {bucket} later /v --unique")).await;
     }
-    terminal.all(&["cluster set --declared-only true", "backup restore saved"]).await;
+    terminal.all(&["cluster set --declared-only true", "backup restore saved --yes"]).await;
     for bucket in ["plain", "timed"] {
         let shown = terminal.words(&format!("bucket get {bucket}")).await;
         assert!(!shown.contains("EXACT") && !shown.contains("INDEX"), "{shown}");
@@ -263,12 +264,12 @@ async fn a_restore_reports_a_failed_index_unless_it_had_failed_in_the_backup() {
         .all(&["backup create sound", "delete users ada", r#"put users eve {"mail":"a"}"#])
         .await;
     terminal
-        .fails("backup restore sound", &["its keys are restored", r#""ada""#, r#""eve""#])
+        .fails("backup restore sound --yes", &["its keys are restored", r#""ada""#, r#""eve""#])
         .await;
     assert_eq!(terminal.words("list users").await, "ada bob eve");
 
     terminal.ends(0, "backup create failed").await;
-    let stderr = terminal.ends(0, "backup restore failed").await.1;
+    let stderr = terminal.ends(0, "backup restore failed --yes").await.1;
     assert!(stderr.contains("as it had in the backup"), "{stderr}");
     assert_eq!(terminal.states("users").await, json!({"by-mail": "failed"}));
 }
@@ -339,7 +340,7 @@ async fn a_prefix_is_declared_shown_restored_and_removed() {
     let cluster = Cluster::start(1).await;
     let terminal = Terminal::at(cluster.http(0));
     let (whole, limited) = (
-        "index create shop by-mail /mail --prefix=",
+        "index create shop by-mail /mail --prefix= --yes",
         "index create shop by-mail /mail --unique --prefix user/",
     );
     terminal
@@ -358,15 +359,15 @@ async fn a_prefix_is_declared_shown_restored_and_removed() {
 
     for (line, keys) in [
         (whole, "order/1 user/ada"),
-        ("backup restore limited", "user/ada"),
-        ("backup restore whole", "order/1 user/ada"),
+        ("backup restore limited --yes", "user/ada"),
+        ("backup restore whole --yes", "order/1 user/ada"),
         (limited, "user/ada"),
         ("index create shop by-mail /mail --unique", "user/ada"),
     ] {
         terminal.ends(0, line).await;
         assert_eq!(terminal.words("find shop by-mail").await, keys, "{line}");
     }
-    terminal.ends(0, "backup restore limited --bucket shop --as copy").await;
+    terminal.ends(0, "backup restore limited --bucket shop --as copy --yes").await;
     assert_eq!(terminal.words("index list copy").await, table);
 
     terminal.all(&[whole, r#"put shop user/eve {"mail":"a"}"#]).await;

@@ -170,14 +170,14 @@ async fn a_restore_neither_shares_a_bucket_nor_ends_its_sharing() {
     let (clusters, [fra, nyc]) = two_sites().await;
     let folder = clusters[0].folder().display();
     let restore =
-        |backup: &str| format!("backup restore {folder}/{backup} --work-dir {folder}/work");
+        |backup: &str| format!("backup restore {folder}/{backup} --work-dir {folder}/work --yes");
     for line in ["put plain k old", "bucket set own --resolve lww", "put own k old"] {
         fra.ok(line).await;
     }
     fra.ok(&format!("backup create {folder}/before")).await;
     for declared_only in [false, true] {
         for bucket in ["plain", "own"] {
-            fra.ok(&format!("bucket set {bucket} --sites nyc --ttl 1h --resolve lww")).await;
+            fra.ok(&format!("bucket set {bucket} --sites nyc --ttl 1h --resolve lww --yes")).await;
             nyc.ok(&format!("bucket set {bucket} --sites fra")).await;
             fra.ok(&format!("put {bucket} k new")).await;
         }

@@ -149,7 +149,7 @@ async fn a_stopped_import_starts_again_after_a_clear_or_a_drop() {
     fs::write(shell.cluster.folder().join("users.csv"), format!("id,mail\n{rows}"))
         .expect("written");
     for (bucket, emptying) in [
-        ("a", ["index drop a mail", "bucket clear a --yes"]),
+        ("a", ["index drop a mail --yes", "bucket clear a --yes"]),
         ("b", ["bucket drop b --yes", "put b k1000 early"]),
     ] {
         let import = format!("import {bucket} users.csv --key id --jobs 1");

@@ -1,4 +1,4 @@
-//! Makes, verifies and deletes backups beside the history.
+//! Makes, verifies and deletes the recorder's own backups. Other backups are neither counted nor deleted.
 
 use std::time::Duration;
 
@@ -8,9 +8,11 @@ use tokio::time::sleep;
 use super::Follower;
 use super::events::{Side, Trouble};
 use crate::create::{CreateOptions, create};
-use crate::delete::{delete, older_than_latest};
+use crate::delete::delete;
 use crate::members::note_backup;
-use crate::naming::seconds_since;
+use crate::naming::{now_ms, seconds_since};
+use crate::order::StoredBackup;
+use crate::target::BackupTarget;
 use crate::verify::verify;
 use starling_types::Ttl;
 
@@ -20,6 +22,13 @@ const JOBS: u16 = 2;
 /// The bounds of the pause between two looks at the target. A failed backup is repeated after it.
 const LEAST_PAUSE: Duration = Duration::from_secs(2);
 const MOST_PAUSE: Duration = Duration::from_secs(600);
+
+/// How often backups are made, and how far they have to reach back.
+#[derive(Clone, Copy)]
+pub struct Schedule {
+    pub every: Ttl,
+    pub keep: Ttl,
+}
 
 impl Follower<'_> {
     /// Makes a backup whenever the latest one is old. Returns once the follower is stopped.
@@ -44,8 +53,7 @@ impl Follower<'_> {
         {
             return Ok(());
         }
-        let options =
-            CreateOptions { partial: false, only: None, jobs: JOBS, tells_cluster: false };
+        let options = CreateOptions { partial: false, only: None, jobs: JOBS, by_recorder: true };
         let nodes = self.nodes.all();
         let Some(created) = create(self.target, &nodes, &options, &self.stop).await? else {
             return Ok(());
@@ -53,9 +61,8 @@ impl Follower<'_> {
         let finishing = async {
             verify(self.target, Some(&created.name), JOBS).await?.check(None)?;
             note_backup(&nodes.client()?).await?;
-            // One more is needed to reach back for the whole time.
-            let kept = self.options.keep.ms().div_ceil(every.ms()) as usize + 1;
-            let older = older_than_latest(self.target, kept, Some(&self.cluster.id)).await?;
+            let keep = self.retention().await?;
+            let older = outdated(self.target, &self.cluster.id, Schedule { every, keep }).await?;
             if !older.is_empty() {
                 delete(self.target, &older).await?;
             }
@@ -65,14 +72,48 @@ impl Follower<'_> {
                 older.len()
             );
             self.events.tell("backup", None, &news);
-            Ok(())
+            created.locked
         };
         self.stop.run_until_cancelled(finishing).await.unwrap_or(Ok(()))
     }
 
     async fn is_backup_due(&self, every: Ttl) -> anyhow::Result<bool> {
-        let latest = self.target.latest_complete(&self.cluster.id).await?;
-        let age_seconds = latest.and_then(|(_, plan)| seconds_since(plan.begun_ms));
+        let own = own_backups(self.target, &self.cluster.id).await?;
+        let latest = own.into_iter().rev().find_map(|backup| backup.completion);
+        let age_seconds = latest.and_then(|it| seconds_since(it.plan.begun_ms));
         Ok(age_seconds.is_none_or(|seconds| seconds * 1_000 >= every.ms()))
     }
+}
+
+/// The backups that recorders have made of a cluster, the oldest first.
+async fn own_backups(target: &BackupTarget, cluster: &str) -> anyhow::Result<Vec<StoredBackup>> {
+    let mut backups = target.backups_in_order().await?;
+    backups.retain(|backup| {
+        backup.plan.as_ref().is_some_and(|plan| plan.by_recorder && plan.cluster_id == cluster)
+    });
+    Ok(backups)
+}
+
+/// The recorders' backups that later ones make unnecessary. Those have to reach back by their dates and by their number,
+/// so that neither another schedule, nor a pause, nor a wrong clock deletes a backup early.
+pub async fn outdated(
+    target: &BackupTarget,
+    cluster: &str,
+    Schedule { every, keep }: Schedule,
+) -> anyhow::Result<Vec<String>> {
+    let mut backups = own_backups(target, cluster).await?;
+    let files = target.files().await?;
+    // One more is needed to reach back for the whole time.
+    let mut lacking = keep.ms().div_ceil(every.ms()) + 1;
+    while let Some(backup) = backups.pop() {
+        if !target.is_whole(&backup, &files).await? {
+            continue;
+        }
+        lacking = lacking.saturating_sub(1);
+        let is_old = backup.plan.is_some_and(|plan| plan.begun_ms + keep.ms() <= now_ms());
+        if is_old && lacking == 0 {
+            break;
+        }
+    }
+    Ok(backups.into_iter().map(|backup| backup.name).collect())
 }

@@ -358,8 +358,8 @@ impl<'a> FollowedBucket<'a> {
             return Ok(false);
         }
         let followed_ms = self.recorder.borrow().followed_ms();
-        let keeping =
-            Keeping { timeline: &timeline, followed_ms, keep_ms: self.follower.options.keep.ms() };
+        let keep_ms = self.follower.retention().await?.ms();
+        let keeping = Keeping { timeline: &timeline, followed_ms, keep_ms };
         let kept = self.tidy(&keeping).await;
         let is_bad = |outcome: &anyhow::Result<()>| {
             outcome.as_ref().is_err_and(anyhow::Error::is::<BadFile>)

@@ -4,7 +4,7 @@
 //! the nodes through a `recorder` into the target, and `keeping` deletes old files. All of this runs in one task.
 
 mod addresses;
-mod backups;
+pub(crate) mod backups;
 mod bucket;
 mod claims;
 mod clock;
@@ -14,6 +14,7 @@ mod metrics;
 mod nodes;
 mod packing;
 mod recorder;
+mod retention;
 #[cfg(test)]
 mod tests;
 
@@ -80,6 +81,8 @@ pub struct FollowOptions {
     pub bucket: Vec<Bucket>,
     /// How long each moment can be restored.
     pub keep: Ttl,
+    /// Uses `keep` even if the target remembers a longer retention.
+    pub may_shorten: bool,
     /// How often it makes a backup too.
     pub backup_every: Option<Ttl>,
     /// The address at which metrics are served.
@@ -97,6 +100,8 @@ struct Follower<'a> {
     cluster: ClusterFacts,
     /// The cluster's; 0 until it is known.
     feature_level: Cell<u8>,
+    /// The retention that it has used last.
+    keep: Cell<Ttl>,
     clock: MarkClock,
     claims: Claims<'a>,
     /// The buckets to follow, with their properties.
@@ -184,6 +189,7 @@ impl<'a> Follower<'a> {
             workspace,
             cluster,
             feature_level: Cell::new(0),
+            keep: Cell::new(options.keep),
             wanted: RefCell::default(),
             running: RefCell::default(),
             buffered_bytes: Cell::new(0),
@@ -212,6 +218,7 @@ impl<'a> Follower<'a> {
                 is_stored = self.follow_buckets() => is_stored,
                 () = self.renew_claims() => false,
                 () = self.report_ages() => false,
+                () = self.announce_retention() => false,
             }
         };
         let (other, is_stored, ()) = tokio::join!(watching, following, self.make_backups());
@@ -222,6 +229,32 @@ impl<'a> Follower<'a> {
             "the target has not taken the last changes; the next recorder fetches their keys again"
         );
         Ok(other)
+    }
+
+    /// Settles the retention at the start, so that the target remembers it and a warning comes at once. Never returns.
+    async fn announce_retention(&self) {
+        while self.claims.term().is_none() {
+            sleep(TICK).await;
+        }
+        // Each deletion settles it again, and logs a failure.
+        drop(self.retention().await);
+        std::future::pending().await
+    }
+
+    /// The retention for a deletion that begins now.
+    async fn retention(&self) -> anyhow::Result<Ttl> {
+        self.claims.refuse_vanished()?;
+        let keep = retention::settle(self.target, self.options).await?;
+        let asked = self.options.keep;
+        if self.keep.replace(keep) != keep && keep.ms() > asked.ms() {
+            let warning = format!(
+                "warning: {} was recorded with a longer retention, so the recorder keeps {keep} and not {asked}. Start it \
+                 with `--keep {keep}`, or with `--keep {asked} --yes` to delete all that is older",
+                self.target.name
+            );
+            self.events.tell("retention", None, &warning);
+        }
+        Ok(keep)
     }
 
     /// Keeps the clock and the wanted buckets up to date. Returns if another cluster responds.

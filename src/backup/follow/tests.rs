@@ -15,6 +15,7 @@ use tokio::time::advance;
 use super::claims::Claims;
 use super::keeping::Keeping;
 use super::recorder::Recorder;
+use super::{FollowOptions, retention};
 use crate::history::History;
 use crate::history::file::{Change, Mark};
 use crate::target::BackupTarget;
@@ -325,4 +326,44 @@ async fn neither_a_damaged_pack_nor_a_late_one_costs_a_moment() {
     stale.pack_from(30).await.unwrap();
     first.delete_packed().await.unwrap();
     assert_eq!([it.shown(20_000).await, it.shown(70_000).await], ["20", "70"]);
+}
+
+async fn settled(target: &BackupTarget, keep: &str, may_shorten: bool, buckets: &[&str]) -> String {
+    let options = FollowOptions {
+        bucket: buckets.iter().map(|name| Bucket::new(name).unwrap()).collect(),
+        keep: keep.parse().unwrap(),
+        may_shorten,
+        backup_every: None,
+        metrics: None,
+        work_dir: None,
+    };
+    retention::settle(target, &options).await.unwrap().to_string()
+}
+
+#[tokio::test]
+async fn the_target_remembers_the_longest_retention_until_all_buckets_get_a_shorter_one() {
+    let target = target();
+    assert_eq!(settled(&target, "30d", false, &[]).await, "30d");
+    assert_eq!(settled(&target, "90d", true, &["b"]).await, "90d");
+    assert_eq!(settled(&target, "1d", true, &["c"]).await, "1d");
+    assert_eq!(settled(&target, "7d", false, &[]).await, "90d");
+    assert_eq!(settled(&target, "3d", true, &[]).await, "3d");
+    assert_eq!(settled(&target, "1d", false, &["b"]).await, "3d");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_history_without_a_stored_retention_shows_a_much_longer_one() {
+    const DAY: u64 = 86_400;
+    for (days, kept_days, expected) in [(30, 90, "28d"), (30, 7, "7d"), (3, 90, "7d")] {
+        let target = target();
+        let mut it = Recording::open(&target).await;
+        for day in 1..=days {
+            advance(Duration::from_secs(DAY)).await;
+            it.write("k", day);
+            it.mark(day * DAY);
+            it.store().await;
+            it.keep(kept_days * DAY).await;
+        }
+        assert_eq!(settled(&target, "7d", false, &[]).await, expected, "{days} {kept_days}");
+    }
 }

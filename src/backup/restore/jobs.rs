@@ -35,7 +35,9 @@ pub struct BucketJob {
 
 impl BucketJob {
     pub const fn replaces(&self) -> bool {
-        (self.holds_keys && self.replaces_values) || self.properties.replaces_own
+        // An earlier run has set these properties, or was agreed to replace them.
+        let replaces_properties = self.properties.replaces_own && !self.continues;
+        (self.holds_keys && self.replaces_values) || replaces_properties
     }
 }
 

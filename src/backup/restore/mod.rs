@@ -21,7 +21,7 @@ use tokio::time::Instant;
 pub use self::jobs::BucketJob;
 use self::keys::{EntrySender, KeyFilter};
 pub use self::outcome::{RestoreEnd, Restored, RestoredKeys};
-pub use self::recovery::recover;
+pub use self::recovery::{Recovery, recover};
 pub use self::share::Share;
 use self::source::RestoreSource;
 use crate::contents::{BackupDocuments, BackupPart};
@@ -53,7 +53,7 @@ const AHEAD: usize = 200;
 const NAMED_KEYS: u64 = 20;
 
 /// The advice after a unique index has refused a key.
-const INDEXES_KEPT: &str = "This restore leaves the bucket's indexes alone, and has stopped at that key. Change the other key, \
+const INDEXES_KEPT: &str = "This restore leaves the bucket's indexes alone, so it can't go on. Change the other key, \
     drop the index with `starling index drop`, or restore the whole bucket with its properties";
 
 /// The source and the manner of a restore. The flags of `starling backup restore` describe the fields.
@@ -178,7 +178,7 @@ pub async fn restore(
     approve: impl AsyncFnOnce(RestorePlan<'_>) -> anyhow::Result<bool>,
 ) -> anyhow::Result<Option<RestoreEnd>> {
     if let Some(at) = options.at {
-        return Ok(past::restore(target, client, options, at, approve).await?.map(|it| it.end));
+        return Ok(past::restore(target, client, options, at, approve).await?.end);
     }
     let backup = choice::choose(target, options.backup.as_deref()).await?;
     let documents = BackupDocuments::read(target, &backup, &options.part.without).await?;
@@ -236,6 +236,7 @@ pub async fn restore(
         name: backup.name,
         moments: None,
         restored,
+        restored_before: Vec::new(),
         took: began.elapsed().saturating_sub(waited),
         lacks_replicas: lacking,
         is_whole: true,

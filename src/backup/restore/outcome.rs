@@ -66,6 +66,9 @@ impl Restored {
     }
 }
 
+/// The buckets that a restore has left out, and why.
+pub type LeftOut = BTreeMap<Bucket, String>;
+
 /// The end of a restore that has begun to write.
 pub struct RestoreEnd {
     /// The backup or the time.
@@ -73,6 +76,8 @@ pub struct RestoreEnd {
     /// The moment of each bucket, if it has restored a time.
     pub moments: Option<BTreeMap<Bucket, Mark>>,
     pub restored: Restored,
+    /// The buckets that an earlier run of this restore has finished.
+    pub restored_before: Vec<Bucket>,
     pub took: Duration,
     /// The buckets that have too few replicas on the nodes that were read.
     pub lacks_replicas: Vec<String>,

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::jobs::BucketJob;
 use super::keys::{EntrySender, KeyFilter};
 use super::newest::{LatestBackup, ends_before};
-use super::outcome::{RestoreEnd, Restored, RestoredKeys};
+use super::outcome::{LeftOut, RestoreEnd, Restored, RestoredKeys};
 use super::source::RestoreSource;
 use super::{RestoreOptions, RestorePlan, Restoring};
 use crate::history::History;
@@ -51,8 +51,11 @@ pub(super) struct PastBucket<'a> {
     pub defaults: Value,
 }
 
+#[derive(Default)]
 pub(super) struct PastEnd {
-    pub end: RestoreEnd,
+    /// `None` if nothing was to be written.
+    pub end: Option<RestoreEnd>,
+    pub left_out: LeftOut,
     /// The folder of a finished restore, if a recovery still needs it.
     pub workspace: Option<Workspace>,
 }
@@ -63,7 +66,7 @@ pub(super) async fn restore(
     options: &RestoreOptions,
     at: TimeArg,
     approve: impl AsyncFnOnce(RestorePlan<'_>) -> anyhow::Result<bool>,
-) -> anyhow::Result<Option<PastEnd>> {
+) -> anyhow::Result<PastEnd> {
     let began = Instant::now();
     let Cluster { cluster_id, limits, clock, keeps_dates } = Cluster::fetch(&client).await?;
     let at_ms = at.ms(clock.now_ms());
@@ -73,9 +76,9 @@ pub(super) async fn restore(
         None => LatestBackup::of(target, &histories[0].cluster).await?,
         Some(_) => None,
     };
-    let (buckets, lacks_some) = find(options, histories, at_ms, clock, backup.as_ref()).await?;
+    let (buckets, left_out) = find(options, histories, at_ms, clock, backup.as_ref()).await?;
     if buckets.is_empty() {
-        return Ok(None);
+        return Ok(PastEnd { left_out, ..PastEnd::default() });
     }
     let identify = |it: &PastBucket<'_>| {
         json!([it.history.folder(), it.moment.mark.state_id, cluster_id, options.new_name])
@@ -104,7 +107,7 @@ pub(super) async fn restore(
         Err(error) => return workspace.leave(target).and(Err(error)),
     };
     if !approve(RestorePlan { introduction: &format!("the moment {name}"), jobs: &jobs }).await? {
-        return workspace.leave(target).map(|()| None);
+        return workspace.leave(target).map(|()| PastEnd::default());
     }
     options.begin(&workspace, &options.begun(&name, &cluster_id), &jobs)?;
     restoring.note_begun(&jobs, &workspace).await?;
@@ -118,18 +121,21 @@ pub(super) async fn restore(
     } else {
         (workspace.remove(), None)
     };
+    let is_done = |bucket: &&Bucket| jobs.iter().all(|job| job.source != **bucket);
+    let restored_before = identities.keys().filter(is_done).cloned().collect();
     let has_next_step = at_ms.is_none() && options.part.bucket.is_none() && !options.is_recovery;
     let end = RestoreEnd {
         name,
         moments: Some(moments),
         took: began.elapsed(),
         lacks_replicas: Vec::new(),
-        is_whole: !lacks_some && !lacks_keys && restored.sum(|it| it.differing) == 0,
+        is_whole: left_out.is_empty() && !lacks_keys && restored.sum(|it| it.differing) == 0,
         next_step: has_next_step.then(|| LatestBackup::next_step(backup.as_ref(), target)),
         restored,
+        restored_before,
         cleaned,
     };
-    Ok(Some(PastEnd { end, workspace }))
+    Ok(PastEnd { end: Some(end), left_out, workspace })
 }
 
 /// The reasons why a restore of all buckets leaves one out.
@@ -183,15 +189,17 @@ impl Omission {
     }
 }
 
-/// Finds the moment of each bucket, and checks its files. Also returns whether a bucket is left out.
+/// Finds the moment of each bucket, and checks its files. Also returns the buckets that the restore will lack.
 async fn find<'a>(
     options: &RestoreOptions,
     histories: Vec<History<'a>>,
     at_ms: Option<u64>,
     clock: NodeClock,
     backup: Option<&LatestBackup>,
-) -> anyhow::Result<(BTreeMap<Bucket, PastBucket<'a>>, bool)> {
-    let (mut found, mut failures, mut lacks_some) = (BTreeMap::new(), Vec::new(), false);
+) -> anyhow::Result<(BTreeMap<Bucket, PastBucket<'a>>, LeftOut)> {
+    let mut found = BTreeMap::new();
+    let mut failures = Vec::new();
+    let mut left_out = LeftOut::new();
     let _meter = histories[0].target.progress.meter(Work::Unknown("checking the history"));
     let (target, cluster) = (histories[0].target, histories[0].cluster.clone());
     let mut ends = target.history_ends(&cluster).await?;
@@ -210,7 +218,9 @@ async fn find<'a>(
                 note!(target, "{bucket} is left out, because {}", why.describe(&timeline));
                 // A recovery takes an outdated bucket from the backup. One that the backup lacks was only temporary.
                 let is_saved = backup.is_none_or(|it| it.buckets.contains(&bucket));
-                lacks_some |= !options.is_recovery || (matches!(why, Omission::Ended) && is_saved);
+                if !options.is_recovery || (matches!(why, Omission::Ended) && is_saved) {
+                    left_out.insert(bucket, why.describe(&timeline));
+                }
                 continue;
             }
             Some(why @ Omission::Outdated(_)) => note!(
@@ -228,7 +238,7 @@ async fn find<'a>(
                     "{bucket} is left out, so restore it with `backup restore --bucket`, from another moment or a backup: {}",
                     in_one_line(&error)
                 );
-                lacks_some = true;
+                left_out.insert(bucket, in_one_line(&error));
                 continue;
             }
             Err(error) => {
@@ -258,13 +268,13 @@ async fn find<'a>(
     let advice = if found.is_empty() { "" } else { ". --partial restores the other buckets" };
     ensure!(failures.is_empty(), "nothing was restored: {}{advice}", failures.join("; "));
     if options.is_recovery {
-        return Ok((found, lacks_some));
+        return Ok((found, left_out));
     }
     if found.is_empty() && backup.is_some() {
         target.progress.note(&LatestBackup::next_step(backup, target));
     }
     ensure!(!found.is_empty(), "nothing was restored, because all buckets are left out");
-    Ok((found, lacks_some))
+    Ok((found, left_out))
 }
 
 impl Restoring<'_> {

@@ -5,30 +5,45 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, bail};
 use tokio_util::sync::CancellationToken;
 
+use super::outcome::LeftOut;
 use super::past::PastEnd;
 use super::{RestoreEnd, RestoreOptions, RestorePlan, past, restore};
 use crate::create::{CreateOptions, create};
 use crate::history::times::TimeArg;
 use crate::target::BackupTarget;
+use crate::workspace::Workspace;
 use starling_admin::client::Endpoints;
 use starling_admin::errors::WrongUsage;
 use starling_admin::note;
 use starling_api::cluster::ClusterView;
 
-/// Runs the restores of the histories and of the backup, each if `approve` returns true for its plan. Stops after one that
-/// has failed. `options` must name neither a source nor a part. Its `only_missing` applies to the histories.
+/// The end of a recovery.
+#[derive(Default)]
+pub struct Recovery {
+    /// The restores of the histories and of the backup, as far as they have begun to write.
+    pub ends: Vec<RestoreEnd>,
+    /// The buckets that come neither from their history nor from the backup.
+    pub left_out: LeftOut,
+    /// The failure of a step after the histories.
+    pub failure: Option<anyhow::Error>,
+}
+
+/// Runs the restores of the histories and of the backup, each if `approve` returns true for its plan. A bucket that fails
+/// stops no other. `options` must name neither a source nor a part. Its `only_missing` applies to the histories.
+///
+/// # Errors
+/// Nothing was written.
 pub async fn recover(
     target: &BackupTarget,
     nodes: &Endpoints,
     options: &RestoreOptions,
     mut approve: impl AsyncFnMut(RestorePlan<'_>) -> anyhow::Result<bool>,
-) -> anyhow::Result<Vec<RestoreEnd>> {
+) -> anyhow::Result<Recovery> {
     let client = nodes.client()?;
     let own: ClusterView = client.get_patiently("/v1/cluster").await?;
     let cluster = choose_cluster(target, options.cluster.as_deref(), &own.cluster_id).await?;
     let backup = target.latest_complete(&cluster).await?;
-    let mut ends = Vec::new();
-    let mut unfinished = None;
+    let mut past = PastEnd::default();
     if target.histories().await?.iter().any(|history| history.cluster == cluster) {
         let options = RestoreOptions {
             at: Some(TimeArg::Latest),
@@ -36,31 +51,28 @@ pub async fn recover(
             is_recovery: true,
             ..options.clone()
         };
-        if let Some(PastEnd { end, workspace }) =
-            past::restore(target, client.clone(), &options, TimeArg::Latest, &mut approve).await?
-        {
-            let has_failed = !end.restored.failed.is_empty();
-            ends.push(end);
-            unfinished = workspace;
-            if has_failed {
-                return Ok(ends);
-            }
-        }
+        past =
+            past::restore(target, client.clone(), &options, TimeArg::Latest, &mut approve).await?;
     }
+    let mut recovery =
+        Recovery { ends: Vec::from_iter(past.end), left_out: past.left_out, failure: None };
     match backup {
         Some((name, _)) => {
             let options = RestoreOptions {
-                backup: Some(name),
+                backup: Some(name.clone()),
                 without_history: true,
                 only_missing: false,
                 is_recovery: true,
                 ..options.clone()
             };
-            let mut restored = restore(target, client, &options, &mut approve).await;
-            if !ends.is_empty() {
-                restored = restored.context("the buckets with a history are restored, and a repeated `recover` goes on with the backup");
+            match restore(target, client, &options, &mut approve).await {
+                Ok(end) => recovery.ends.extend(end),
+                Err(error) if recovery.ends.is_empty() => return Err(error),
+                Err(error) => {
+                    let lack = format!("no bucket has come back from the backup {name}");
+                    recovery.failure = Some(error.context(lack));
+                }
             }
-            ends.extend(restored?);
         }
         None => note!(
             target,
@@ -68,27 +80,43 @@ pub async fn recover(
             target.name
         ),
     }
-    if ends.is_empty() || ends.iter().any(|end| !end.restored.failed.is_empty()) {
-        return Ok(ends);
+    if !recovery.ends.is_empty() && !recovery.has_failed() {
+        let new_cluster = Some(own.cluster_id.as_str()).filter(|own| *own != cluster);
+        recovery.failure = finish(target, nodes, new_cluster, past.workspace).await.err();
     }
-    if cluster != own.cluster_id && target.latest_complete(&own.cluster_id).await?.is_some() {
+    Ok(recovery)
+}
+
+impl Recovery {
+    fn has_failed(&self) -> bool {
+        self.failure.is_some() || self.ends.iter().any(|end| !end.restored.failed.is_empty())
+    }
+}
+
+async fn finish(
+    target: &BackupTarget,
+    nodes: &Endpoints,
+    new_cluster: Option<&str>,
+    workspace: Option<Workspace>,
+) -> anyhow::Result<()> {
+    if let Some(cluster) = new_cluster
+        && target.latest_complete(cluster).await?.is_some()
+    {
         back_up_again(target, nodes).await?;
     }
     // Until now, a repeated command has needed this folder to skip the histories.
-    if let Some(workspace) = unfinished {
-        workspace.remove()?;
-    }
-    Ok(ends)
+    workspace.map_or(Ok(()), Workspace::remove)
 }
 
 /// Makes a backup of the new cluster. Otherwise its almost empty one would count as recent, and a second recovery would take it.
 async fn back_up_again(target: &BackupTarget, nodes: &Endpoints) -> anyhow::Result<()> {
     note!(target, "making a backup, because the new cluster's latest one lacks the recovered keys");
-    let options = CreateOptions { partial: false, only: None, jobs: 2, tells_cluster: true };
+    let options = CreateOptions { partial: false, only: None, jobs: 2, by_recorder: false };
     let created = create(target, nodes, &options, &CancellationToken::new()).await;
-    created.map(drop).context(
+    let created = created.context(
         "the buckets are restored, but their backup has failed, so run `starling backup create`",
-    )
+    )?;
+    created.map_or(Ok(()), |created| created.locked)
 }
 
 /// The id of the lost cluster. The new one may have a history or a backup already.

@@ -43,16 +43,19 @@ pub(super) async fn run(args: CreateBackupArgs) -> anyhow::Result<Outcome> {
         partial: args.partial,
         only: args.only.clone(),
         jobs: args.jobs,
-        tells_cluster: true,
+        by_recorder: false,
     };
     match create(&target, &args.node.endpoints(), &options, &stop_on_signal()?).await? {
-        Some(created) => report(&args, &created, began.elapsed()),
+        Some(created) => {
+            let outcome = report(&args, &created, began.elapsed())?;
+            created.locked.map(|()| outcome)
+        }
         None => Ok(Outcome::Interrupted),
     }
 }
 
 fn report(args: &CreateBackupArgs, created: &Created, took: Duration) -> anyhow::Result<Outcome> {
-    let Created { name, plan, copied, completion } = created;
+    let Created { name, plan, copied, completion, .. } = created;
     if args.json {
         let mut result =
             completion.as_ref().map_or_else(|| json!({"name": name}), |it| describe(name, it));

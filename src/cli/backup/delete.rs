@@ -5,9 +5,12 @@ use indicatif::HumanBytes;
 use serde_json::json;
 
 use super::{ClusterChoice, TargetArgs};
+use crate::consent::{self, Consent};
 use crate::exit::Outcome;
 use crate::output;
+use starling_admin::words::counted;
 use starling_backup::delete::{delete, delete_named, older_than_latest};
+use starling_backup::target::BackupTarget;
 use starling_types::Bucket;
 
 #[derive(Args, Debug)]
@@ -28,29 +31,25 @@ pub(crate) struct DeleteBackupArgs {
     unusable: bool,
     #[command(flatten)]
     choice: ClusterChoice,
+    #[command(flatten)]
+    consent: Consent,
     /// Write the result as JSON
     #[arg(long)]
     json: bool,
 }
 
+/// The names of the deleted things, and the size of their files.
+struct Deleted {
+    names: Vec<String>,
+    freed_bytes: u64,
+}
+
 pub(super) async fn run(args: DeleteBackupArgs) -> anyhow::Result<Outcome> {
     let target = args.target.place().open()?;
-    let (freed_bytes, names) = if let Some(bucket) = &args.history {
-        let history =
-            target.choose_histories(args.choice.cluster.as_deref(), Some(bucket)).await?.remove(0);
-        let name = format!("the history of {bucket} from cluster {}", history.short_cluster());
-        match args.unusable {
-            true => {
-                (history.delete_unusable().await?, vec![format!("the unusable files in {name}")])
-            }
-            false => (history.delete().await?, vec![name]),
-        }
-    } else if let Some(keep) = args.keep {
-        let names = older_than_latest(&target, keep as usize, None).await?;
-        (delete(&target, &names).await?, names)
-    } else {
-        let name = args.backup.expect("the arguments name a backup");
-        (delete_named(&target, &name).await?, vec![name])
+    let Deleted { names, freed_bytes } = match (&args.history, args.keep) {
+        (Some(bucket), _) => args.delete_history(&target, bucket).await?,
+        (None, Some(keep)) => args.delete_older(&target, keep).await?,
+        (None, None) => args.delete_one(&target).await?,
     };
     if args.json {
         output::write_json(&json!({"deleted": names, "freed_bytes": freed_bytes}))?;
@@ -59,4 +58,47 @@ pub(super) async fn run(args: DeleteBackupArgs) -> anyhow::Result<Outcome> {
         output::write_line(&format!("deleted {names}; freed {}", HumanBytes(freed_bytes)))?;
     }
     Ok(Outcome::Done)
+}
+
+impl DeleteBackupArgs {
+    async fn delete_history(
+        &self,
+        target: &BackupTarget,
+        bucket: &Bucket,
+    ) -> anyhow::Result<Deleted> {
+        let history =
+            target.choose_histories(self.choice.cluster.as_deref(), Some(bucket)).await?.remove(0);
+        let part = if self.unusable { "the unusable files in " } else { "" };
+        let name =
+            format!("{part}the history of {bucket} from cluster {}", history.short_cluster());
+        self.agree(&name).await?;
+        let freed_bytes =
+            if self.unusable { history.delete_unusable().await? } else { history.delete().await? };
+        Ok(Deleted { names: vec![name], freed_bytes })
+    }
+
+    async fn delete_older(&self, target: &BackupTarget, keep: u32) -> anyhow::Result<Deleted> {
+        let names = older_than_latest(target, keep as usize).await?;
+        if !names.is_empty() {
+            let backups = counted(names.len() as u64, "backup", "backups");
+            self.agree(&format!("{backups}: {}", names.join(", "))).await?;
+        }
+        let freed_bytes = delete(target, &names).await?;
+        Ok(Deleted { names, freed_bytes })
+    }
+
+    async fn delete_one(&self, target: &BackupTarget) -> anyhow::Result<Deleted> {
+        let name = self.backup.as_deref().expect("the arguments name a backup");
+        let name = target.choose(Some(name)).await?.name;
+        self.agree(&format!("the backup {name}")).await?;
+        let freed_bytes = delete_named(target, &name).await?;
+        Ok(Deleted { names: vec![name], freed_bytes })
+    }
+
+    async fn agree(&self, deleted: &str) -> anyhow::Result<()> {
+        if self.consent.yes {
+            return Ok(());
+        }
+        consent::ask(&format!("delete {deleted}")).await
+    }
 }

@@ -21,12 +21,14 @@ pub(crate) struct FollowHistoryArgs {
     /// Follow this bucket; can be repeated [default: every bucket that has changes on, now or later]
     #[arg(long, value_name = "NAME")]
     bucket: Vec<Bucket>,
-    /// How long each moment can be restored
+    /// How long each moment can be restored. If the target was recorded with a longer time, that one applies
     #[arg(long, value_name = "TIME", default_value = "7d")]
     keep: Ttl,
-
-    /// Also make and verify a backup of all buckets this often, such as 1d, and delete those that --keep no longer needs.
-    /// That takes the right admin
+    /// Use --keep even if the target was recorded with a longer time, and delete all that is older
+    #[arg(long, requires = "keep")]
+    yes: bool,
+    /// Also make and verify a backup of all buckets this often, such as 1d, and delete these backups once --keep no longer needs
+    /// them. That takes the right admin
     #[arg(long, value_name = "TIME")]
     backup_every: Option<Ttl>,
     /// Serve metrics for Prometheus at this address, under /metrics
@@ -43,9 +45,18 @@ pub(crate) struct FollowHistoryArgs {
 }
 
 pub(super) async fn run(args: FollowHistoryArgs) -> anyhow::Result<Outcome> {
-    let FollowHistoryArgs { target, bucket, keep, backup_every, metrics, work_dir, json, node } =
-        args;
-    let options = FollowOptions { bucket, keep, backup_every, metrics, work_dir };
+    let FollowHistoryArgs {
+        target,
+        bucket,
+        keep,
+        yes,
+        backup_every,
+        metrics,
+        work_dir,
+        json,
+        node,
+    } = args;
+    let options = FollowOptions { bucket, keep, may_shorten: yes, backup_every, metrics, work_dir };
     let log = Box::new(if json { log_as_json } else { log_as_text });
     follow(&target.place(), &node.endpoints(), &options, log, &stop_on_signal()?).await?;
     Ok(Outcome::Done)

@@ -31,7 +31,9 @@ pub(super) async fn run(args: ListBackupsArgs) -> anyhow::Result<Outcome> {
         if folder.is_complete {
             backups.push((name, completion));
         } else {
-            tell!("starling: {name} is unfinished; the next backup uses its files, and deletes it");
+            tell!(
+                "starling: {name} is unfinished; the next `backup create` uses its files, and deletes it"
+            );
         }
     }
     let histories = overview::summaries(&target, false).await?;
@@ -64,6 +66,7 @@ fn render(backups: &[(String, Option<Completion>)]) -> String {
         ("NODES", Align::Right),
         ("SIZE", Align::Right),
         ("CLUSTER", Align::Left),
+        ("MADE BY", Align::Left),
     ]);
     for (name, completion) in backups {
         let Some(completion @ Completion { plan, .. }) = completion else {
@@ -76,6 +79,7 @@ fn render(backups: &[(String, Option<Completion>)]) -> String {
             format!("{} of {}", plan.nodes.len(), plan.nodes.len() + plan.absent.len()).into(),
             HumanBytes(completion.bytes).to_string().into(),
             short_cluster(plan).into(),
+            if plan.by_recorder { "recorder" } else { "-" }.into(),
         ]);
     }
     table.render()
@@ -90,6 +94,7 @@ pub(super) fn describe(name: &str, completion: &Completion) -> Value {
         "begun": rfc3339(plan.begun_ms),
         "finished": rfc3339(*finished_ms),
         "cluster_id": plan.cluster_id,
+        "by_recorder": plan.by_recorder,
         "nodes": plan.nodes.keys().collect::<Vec<_>>(),
         "absent": plan.absent,
         "files": files,

@@ -7,6 +7,7 @@ mod follow;
 mod history;
 mod list;
 mod recover;
+mod report;
 mod restore;
 mod show;
 mod undo;
@@ -62,9 +63,8 @@ pub(super) enum BackupCommand {
     /// Write the keys of a backup, or of a moment in the history, into a cluster of any size
     ///
     /// The cluster may be in use. Buckets get their properties back, restored values replace the present ones, and keys that
-    /// the backup lacks stay. In a terminal, it asks before it replaces values. Without one it does not, so use --dry-run
-    /// first. A restore that was interrupted continues when
-    /// it is started again. The exit code is 0 only if everything is back.
+    /// the backup lacks stay. It asks before it replaces values or properties, and needs --yes for that without a terminal.
+    /// A restore that was interrupted continues when it is started again. The exit code is 0 only if everything is back.
     Restore(restore::RestoreArgs),
     /// Bring the data of a lost cluster into a new one
     ///

@@ -2,17 +2,20 @@
 
 use std::path::PathBuf;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use clap::Args;
 use serde_json::{Map, json};
 
-use super::restore::{as_json, conclude, planned_buckets, preview, print};
+use super::report::{self, LEFT_OUT};
+use super::restore::{planned_buckets, preview};
 use super::{ClusterChoice, TargetArgs};
 use crate::client::NodeArgs;
 use crate::exit::Outcome;
 use crate::output;
+use starling_admin::client::Client;
+use starling_admin::errors::in_one_line;
 use starling_backup::contents::BackupPart;
-use starling_backup::restore::{RestoreOptions, RestorePlan, recover};
+use starling_backup::restore::{Recovery, RestoreOptions, RestorePlan, recover};
 use starling_types::NodeId;
 
 #[derive(Args, Debug)]
@@ -83,23 +86,55 @@ pub(super) async fn run(args: RecoverBackupArgs) -> anyhow::Result<Outcome> {
         );
         Ok(!args.dry_run)
     };
-    let ends =
+    let recovery =
         recover(&args.target.place().open()?, &args.node.endpoints(), &options, approve).await?;
     if args.json {
-        let restores = Vec::from_iter(ends.iter().map(as_json));
-        output::write_json(
-            &json!({"dry_run": args.dry_run, "buckets": planned, "restores": restores}),
-        )?;
+        let restores = Vec::from_iter(recovery.ends.iter().map(report::as_json));
+        output::write_json(&json!({
+            "dry_run": args.dry_run, "buckets": planned, "restores": restores, "left_out": recovery.left_out
+        }))?;
+    } else {
+        print(&args.node.client()?, &recovery).await?;
     }
-    let options = RestoreOptions { without_history: true, only_missing: false, ..options };
-    let mut outcome = Outcome::Done;
-    for end in ends {
-        if !args.json {
-            print(&end)?;
+    conclude(&RestoreOptions { without_history: true, only_missing: false, ..options }, recovery)
+}
+
+async fn print(client: &Client, recovery: &Recovery) -> std::io::Result<()> {
+    for end in &recovery.ends {
+        report::print(client, end).await?;
+    }
+    for (bucket, why) in &recovery.left_out {
+        output::write_line(&format!("{bucket}: LEFT OUT: {why}"))?;
+    }
+    Ok(())
+}
+
+/// Fails with all causes, unless every restore has ended.
+fn conclude(options: &RestoreOptions, recovery: Recovery) -> anyhow::Result<Outcome> {
+    let mut is_whole = recovery.left_out.is_empty();
+    let mut failures = Vec::new();
+    for end in recovery.ends {
+        let failed = &end.restored.failed;
+        if !failed.is_empty() {
+            failures.extend(failed.keys().map(|bucket| format!("{bucket} has failed")));
+            continue;
         }
-        if let code @ Outcome::Code(_) = conclude(&options, end)? {
-            outcome = code;
+        match report::conclude(options, end) {
+            Ok(outcome) => is_whole &= outcome == Outcome::Done,
+            Err(error) => failures.push(in_one_line(&error)),
         }
     }
-    Ok(outcome)
+    if !failures.is_empty() {
+        failures.extend(recovery.failure.as_ref().map(in_one_line));
+        bail!(
+            "the recovery is incomplete: {}. Remove the cause, keep the clients stopped, and repeat this \
+             `starling backup recover` with --yes",
+            failures.join("; ")
+        );
+    }
+    match recovery.failure {
+        Some(error) => Err(error),
+        None if is_whole => Ok(Outcome::Done),
+        None => Ok(Outcome::Code(LEFT_OUT)),
+    }
 }

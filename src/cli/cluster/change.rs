@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use super::repeated::{Repeated, absent, is_in_effect, is_removed, recognise};
 use super::waiting::advice;
 use crate::client::NodeArgs;
+use crate::consent::{self, Consent};
 use crate::exit::Outcome;
 use crate::output;
 use crate::output::tell;
@@ -67,16 +68,15 @@ pub(crate) struct PlanArgs {
     node: NodeArgs,
 }
 
-/// Changes the layout, while clients go on reading and writing. Shows the plan, and with --yes
-/// begins; `starling cluster status` shows how far it is. You can repeat the command: it succeeds if the change has
+/// Changes the layout, while clients go on reading and writing. Shows the plan, and begins once
+/// you agree; `starling cluster status` shows how far it is. You can repeat the command: it succeeds if the change has
 /// finished or is running.
 #[derive(Args, Debug)]
 pub(crate) struct ApplyArgs {
     #[command(flatten)]
     change: ChangeArgs,
-    /// Apply the change. Without this, the command only shows the plan
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// Wait until the transition has ended, and nodes have deleted the replicas that moved away
     #[arg(long)]
     wait: bool,
@@ -217,20 +217,23 @@ pub(crate) async fn apply(args: ApplyArgs) -> anyhow::Result<Outcome> {
     let change = args.change.request()?;
     let remainder = remainder(&client, &change).await?;
     match remainder {
-        Remainder::Apply(request, plan) if args.yes => {
+        Remainder::Apply(request, plan) => {
+            if !args.consent.yes {
+                output::show(&plan, args.json, render)?;
+                consent::ask("begin this transition").await?;
+            }
             // Remember the cluster's state, so that `--wait` can compare with it.
             let before: ClusterView = client.get("/v1/cluster").await?;
             if args.wait {
                 refuse_leaving_witness(&before, &change)?;
             }
-            output::show(&begin(&client, &before, request, &plan).await?, args.json, render)?;
+            let begun = begin(&client, &before, request, &plan).await?;
+            if args.consent.yes {
+                output::show(&begun, args.json, render)?;
+            }
             if args.wait {
                 wait(&client, &before, &change, before.layout_version + 1).await?;
             }
-        }
-        Remainder::Apply(..) => {
-            remainder.show(args.json)?;
-            return Err(WrongUsage("nothing was changed: say --yes to begin".into()).into());
         }
         Remainder::Await(ref before) if args.wait => {
             remainder.show(args.json)?;

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use clap::Args;
 
 use crate::client::NodeArgs;
+use crate::consent::{self, Consent};
 use crate::exit::Outcome;
 use crate::output::tell;
 use starling_admin::client::Client;
-use starling_admin::errors::WrongUsage;
 use starling_api::cluster::{ClusterView, NodeRole, RingView};
 use starling_api::topology::RecoverRequest;
 use starling_types::NodeId;
@@ -36,9 +36,8 @@ pub(crate) struct RecoverArgs {
     /// The nodes that are gone for good
     #[arg(long, value_name = "ID,...", value_delimiter = ',', required = true)]
     lost: Vec<NodeId>,
-    /// Confirm the recovery and its possible data loss
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -50,13 +49,13 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<Outcome> {
         lost: lost.into_iter().collect(),
     };
     let client = args.node.client()?;
-    if !args.yes {
+    if !args.consent.yes {
         tell!("{WARNING}");
         match losses(&client, &body.survivors).await {
             Ok(losses) => losses.iter().for_each(|loss| tell!("{loss}")),
             Err(error) => tell!("The data loss can't be estimated now: {error:#}"),
         }
-        return Err(WrongUsage("nothing was changed: say --yes to do it".into()).into());
+        consent::ask("go on without the lost nodes").await?;
     }
     client.post_json("/v1/cluster/recover", &body).await?;
     tell!(

@@ -4,10 +4,10 @@ use clap::Args;
 
 use crate::bucket_contents::census;
 use crate::client::NodeArgs;
+use crate::consent::{self, Consent};
 use crate::exit::Outcome;
 use crate::output;
 use starling_admin::client::{Client, json, read, send};
-use starling_admin::errors::WrongUsage;
 use starling_api::buckets::BucketsView;
 use starling_api::cluster::{ClusterPatch, ClusterView, NodeState};
 
@@ -16,9 +16,8 @@ pub(crate) struct SetClusterArgs {
     /// Whether only declared buckets take writes, so that a mistyped name fails. See `starling bucket create`
     #[arg(long, required = true)]
     declared_only: Option<bool>,
-    /// Switch it on even if buckets that hold keys are not declared
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// Write the node's response as JSON
     #[arg(long)]
     json: bool,
@@ -28,8 +27,8 @@ pub(crate) struct SetClusterArgs {
 
 pub(crate) async fn run(args: SetClusterArgs) -> anyhow::Result<Outcome> {
     let (client, declared_only) = (args.node.client()?, args.declared_only);
-    if declared_only == Some(true) && !args.yes {
-        refuse_undeclared(&client).await?;
+    if declared_only == Some(true) && !args.consent.yes {
+        ask_about_undeclared(&client).await?;
     }
     let request = client.request("PATCH", "/v1/cluster").json(&ClusterPatch { declared_only });
     output::show(&json(&send(request).await?)?, args.json, |cluster: &ClusterView| {
@@ -47,8 +46,8 @@ pub(crate) async fn run(args: SetClusterArgs) -> anyhow::Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// Fails if buckets hold keys, and would no longer take writes.
-async fn refuse_undeclared(client: &Client) -> anyhow::Result<()> {
+/// Asks for consent if buckets hold keys, and would no longer take writes.
+async fn ask_about_undeclared(client: &Client) -> anyhow::Result<()> {
     let all: BucketsView<String> = read(&census(client).await?)?;
     let declared: BucketsView<String> = client.get("/v1/buckets").await?;
     let others = all.buckets.keys().filter(|bucket| !declared.buckets.contains_key(*bucket));
@@ -56,10 +55,9 @@ async fn refuse_undeclared(client: &Client) -> anyhow::Result<()> {
     if names.is_empty() {
         return Ok(());
     }
-    let why = format!(
-        "nothing was changed: these buckets hold keys, and would refuse writes: {}. Declare each with `starling bucket \
-         create NAME`, or say --yes",
+    consent::ask(&format!(
+        "refuse all writes to these buckets, which hold keys: {}. `starling bucket create NAME` declares a bucket",
         names.join(", ")
-    );
-    Err(WrongUsage(why).into())
+    ))
+    .await
 }

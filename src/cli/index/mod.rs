@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use self::builds::BuildEnd;
 use self::count::TermCount;
 use crate::client::NodeArgs;
+use crate::consent::{self, Consent};
 use crate::exit::Outcome;
 use crate::output::{self, tell};
 use crate::table::{Align, Table};
@@ -18,7 +19,7 @@ use starling_admin::indexes::{self as builds, describe};
 use starling_admin::pages::Pages;
 use starling_admin::words::shown;
 use starling_api::buckets::BucketView;
-use starling_api::indexes::IndexView;
+use starling_api::indexes::{IndexState, IndexView};
 use starling_types::{Bucket, IndexName};
 
 #[derive(Debug, Subcommand)]
@@ -51,6 +52,8 @@ pub(super) struct NamedIndexArgs {
     of: IndexedBucketArgs,
     /// The name of the index
     name: IndexName,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 #[derive(Args, Debug)]
@@ -78,21 +81,17 @@ pub(super) async fn run(command: IndexCommand) -> anyhow::Result<Outcome> {
 }
 
 async fn create(CreateArgs { index, fields, unique, prefix }: CreateArgs) -> anyhow::Result<()> {
-    let NamedIndexArgs { of, name } = &index;
+    let NamedIndexArgs { of, name, .. } = &index;
     let (client, bucket) = (of.node.client()?, &of.bucket);
     // Unlike the later requests, this one fails at once if the address is wrong.
     let before: BucketView<String> = client.get(&of.path()).await?;
     let old = before.indexes.get(name);
     let prefix = prefix.or_else(|| old.map(|old| old.prefix.clone())).unwrap_or_default();
     let declaration = IndexView { fields, unique, prefix };
+    index.ask_about_uniqueness(&before, Some(&declaration)).await?;
     let declared = index.patch(&client, patch_of(old, &declaration)).await?;
     if let Some(old) = old.filter(|old| **old != declaration) {
         tell!("starling: this replaces the index {}", describe(name.as_str(), old));
-        if old.unique && !declaration.unique {
-            tell!(
-                "starling: warning: the index is no longer unique. To refuse duplicates again, add --unique"
-            );
-        }
     }
     let properties = match builds::wait(&client, bucket, name, &declaration).await? {
         BuildEnd::Ready(properties) => properties,
@@ -134,7 +133,7 @@ fn patch_of(old: Option<&IndexView>, new: &IndexView) -> Value {
 }
 
 async fn drop_index(index: &NamedIndexArgs) -> anyhow::Result<()> {
-    let NamedIndexArgs { of, name } = index;
+    let NamedIndexArgs { of, name, .. } = index;
     let (client, bucket) = (of.node.client()?, &of.bucket);
     let before: BucketView<String> = client.get(&of.path()).await?;
     if before.indexes.is_empty() {
@@ -145,6 +144,7 @@ async fn drop_index(index: &NamedIndexArgs) -> anyhow::Result<()> {
         let names: Vec<&str> = before.indexes.keys().map(IndexName::as_str).collect();
         bail!("bucket {bucket} has no index {name}; it has {}", names.join(", "));
     }
+    index.ask_about_uniqueness(&before, None).await?;
     let properties = index.patch(&client, Value::Null).await?;
     match of.json {
         true => Ok(output::write_json(&properties)?),
@@ -170,6 +170,31 @@ impl IndexedBucketArgs {
 }
 
 impl NamedIndexArgs {
+    /// Asks for consent if the bucket would take duplicates that the index refuses now. `new` is `None` for a drop.
+    async fn ask_about_uniqueness(
+        &self,
+        bucket: &BucketView<String>,
+        new: Option<&IndexView>,
+    ) -> anyhow::Result<()> {
+        let name = &self.name;
+        let Some(old) = bucket.indexes.get(name).filter(|old| old.unique) else { return Ok(()) };
+        let has_failed = bucket.index_states.get(name) == Some(&IndexState::Failed);
+        let stays_unique = new.is_some_and(|new| {
+            new.unique && new.fields == old.fields && old.prefix.starts_with(&new.prefix)
+        });
+        if self.consent.yes || has_failed || stays_unique {
+            return Ok(());
+        }
+        let verb = if new.is_some() { "replace" } else { "drop" };
+        let old = describe(name.as_str(), old);
+        let advice =
+            if new.is_some_and(|new| !new.unique) { ". --unique keeps it unique" } else { "" };
+        consent::ask(&format!(
+            "{verb} the index {old}, which then no longer refuses its duplicates{advice}"
+        ))
+        .await
+    }
+
     /// Changes the index's declaration, or drops it with `null`. Returns the bucket's properties.
     async fn patch(&self, client: &Client, declaration: Value) -> anyhow::Result<Value> {
         let feature = if declaration["prefix"].is_null() { &INDEXES } else { &INDEX_PREFIXES };

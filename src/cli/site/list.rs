@@ -4,11 +4,9 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use anyhow::ensure;
-use clap::Args;
 
 use super::drain::drain;
 use starling_admin::client::{Client, json, read};
-use starling_admin::errors::WrongUsage;
 use starling_api::buckets::BucketView;
 use starling_types::{Bucket, SiteName};
 
@@ -46,38 +44,16 @@ pub(crate) async fn fetch(client: &Client, bucket: &Bucket) -> anyhow::Result<Si
     Ok(read::<BucketView<String>>(&json(&response)?)?.sites)
 }
 
-/// The operator's flags for a list that ends a sharing.
-#[derive(Args, Clone, Copy, Debug)]
-pub(crate) struct EndingArgs {
-    /// Really end the sharing with the sites that --sites leaves out, after they and this site have each other's writes
-    #[arg(long, requires = "sites")]
-    yes: bool,
-    /// Don't wait for those writes
-    #[arg(long, requires = "yes")]
-    no_wait: bool,
-}
-
-impl EndingArgs {
-    /// Drains the sites that share the bucket now, and that `wanted` lacks. Fails if that needs `--yes`.
-    pub(crate) async fn prepare(
-        self,
-        client: &Client,
-        bucket: &Bucket,
-        wanted: &SiteNames,
-    ) -> anyhow::Result<()> {
-        let dropped = &fetch(client, bucket).await? - wanted;
-        if dropped.is_empty() {
-            return Ok(());
-        }
-        ensure!(
-            self.yes,
-            WrongUsage(format!(
-                "nothing was changed: --sites replaces the whole list. Say --yes to end the sharing of {bucket} with {} \
-                 for good. That waits for the writes made so far, but later ones never arrive. So first stop the \
-                 bucket's clients, or move them all to one site",
-                join(&dropped)
-            ))
-        );
-        drain(client, (&dropped, Some(bucket)), !self.no_wait).await
+/// Drains the sites that share the bucket now, and that `wanted` lacks.
+pub(crate) async fn drain_others(
+    client: &Client,
+    bucket: &Bucket,
+    wanted: &SiteNames,
+    waits: bool,
+) -> anyhow::Result<()> {
+    let dropped = &fetch(client, bucket).await? - wanted;
+    if dropped.is_empty() {
+        return Ok(());
     }
+    drain(client, (&dropped, Some(bucket)), waits).await
 }

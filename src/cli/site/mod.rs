@@ -8,12 +8,13 @@ pub(crate) mod wait;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use starling_client::Request;
 
 use crate::client::NodeArgs;
+use crate::consent::{self, Consent};
 use crate::exit::Outcome;
 use crate::output;
 use starling_admin::access::read_flag_file;
@@ -76,11 +77,10 @@ pub(super) struct AddSiteArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct RemoveSiteArgs {
-    /// Really remove it. Without this, the command only names the shared buckets
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// Don't wait for the last writes
-    #[arg(long, requires = "yes")]
+    #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
     site: SiteArgs,
@@ -139,7 +139,7 @@ async fn copy(SiteArgs { name, node }: &SiteArgs) -> anyhow::Result<()> {
 
 async fn remove(args: &RemoveSiteArgs) -> anyhow::Result<()> {
     let (client, name) = (args.site.node.client()?, &args.site.name);
-    if !args.yes {
+    if !args.consent.yes {
         let site = fetch_site(&client, name).await?;
         let effect = match list::join(site.buckets.keys()).as_str() {
             "" => "It shares no bucket".into(),
@@ -148,9 +148,7 @@ async fn remove(args: &RemoveSiteArgs) -> anyhow::Result<()> {
                  waits for their writes"
             ),
         };
-        bail!(WrongUsage(format!(
-            "nothing was removed: say --yes to remove site {name}. {effect}"
-        )));
+        consent::ask(&format!("remove site {name}. {effect}")).await?;
     }
     drain::drain(&client, (&[name.clone()].into(), None), !args.no_wait).await?;
     change(&client, client.request("DELETE", &path(name))).await?;

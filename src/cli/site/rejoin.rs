@@ -1,20 +1,19 @@
 //! `starling site rejoin`.
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use clap::Args;
 
 use super::{SITES_PATH, change, list};
 use crate::client::NodeArgs;
+use crate::consent::{self, Consent};
 use crate::output;
-use starling_admin::errors::WrongUsage;
 use starling_admin::features::SITES;
 use starling_api::sites::{PullView, RolledBack, SitesView};
 
 #[derive(Args, Debug)]
 pub(crate) struct RejoinArgs {
-    /// Rejoin even if no rollback was noticed, or if keys that were deleted since may return
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -24,8 +23,8 @@ pub(super) async fn run(args: &RejoinArgs) -> anyhow::Result<()> {
     let mut view: SitesView = SITES.explain(&client, client.get(SITES_PATH).await).await?;
     view.sites.retain(|_, site| !site.buckets.is_empty());
     ensure!(!view.sites.is_empty(), "this cluster shares no bucket, so it has nothing to rejoin");
-    if let Some(doubt) = doubt(&view).filter(|_| !args.yes) {
-        bail!(WrongUsage(format!("nothing was changed: {doubt}")));
+    if let Some(doubt) = doubt(&view).filter(|_| !args.consent.yes) {
+        consent::ask(&format!("rejoin, although {doubt}")).await?;
     }
     change(&client, client.request("POST", "/v1/cluster/rejoin")).await?;
     let waits = view.sites.keys().map(|name| format!("`starling site wait {name}`"));
@@ -43,7 +42,7 @@ fn doubt(view: &SitesView) -> Option<String> {
     if !is_at(RolledBack::Here) {
         // If another site was rolled back, the node refuses and names it.
         let why = "no rollback stops this site. After a rejoin, `starling site status` shows its progress. \
-                   Say --yes if this site's disks were restored and nothing has noticed it";
+                   A rejoin is needed only if this site's disks were restored and nothing has noticed it";
         return (!is_at(RolledBack::There)).then(|| why.into());
     }
     let knows_lag =
@@ -56,6 +55,6 @@ fn doubt(view: &SitesView) -> Option<String> {
     let (bucket, _) = pulls().find(|(bucket, pull)| !is_new(pull) && !is_covered(*bucket))?;
     Some(format!(
         "no other site has reported how far it had pulled {bucket}, so keys that were deleted since the snapshots may \
-         return. If a site is down, retry once it is back. Otherwise say --yes"
+         return. If a site is down, retry once it is back instead"
     ))
 }

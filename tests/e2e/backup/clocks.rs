@@ -87,7 +87,7 @@ async fn expiring_values_are_not_written_while_one_node_has_a_wrong_clock() {
     };
 
     set_clock(-2 * 3_600_000).await;
-    let restore = format!("backup restore {} --fresh", backup.display());
+    let restore = format!("backup restore {} --fresh --yes", backup.display());
     let (result, told) = shell.ends(1, &restore).await;
     assert!(result.contains("1 key") && told.contains("the clock of node-3"), "{result}{told}");
     let (_, told) = shell.ends(1, &format!("import b {}", export.display())).await;

@@ -50,7 +50,7 @@ async fn backups_share_their_files_and_a_deletion_keeps_those_in_use() {
     let [all, again] = [&first, &second].map(|it| it["copied_bytes"].as_u64().expect("a number"));
     assert!(all > 3_000_000 && again < all / 50, "{first} {second}");
 
-    let deleted = shell.json(&format!("backup delete {target} --keep 1")).await;
+    let deleted = shell.json(&format!("backup delete {target} --keep 1 --yes")).await;
     assert_eq!(deleted["deleted"], json!([name(&first)]));
     let listed = shell.json(&format!("backup list {target}")).await;
     assert_eq!(
@@ -69,7 +69,7 @@ async fn backups_share_their_files_and_a_deletion_keeps_those_in_use() {
     shell.ends(4, &format!("backup verify {target}")).await;
 
     flip(largest);
-    let restore = format!("backup restore {target} --bucket bulk --as copy");
+    let restore = format!("backup restore {target} --bucket bulk --as copy --yes");
     let (_, why) = shell.ends(1, &restore).await;
     assert!(why.contains("--without node-2"), "{why}");
     assert!(contents(&shell, "copy").await.is_empty());
@@ -78,10 +78,10 @@ async fn backups_share_their_files_and_a_deletion_keeps_those_in_use() {
     let (_, why) = shell.ends(1, &format!("{restore} --without node-2 --without node-3")).await;
     assert!(why.contains("keys of bulk may be missing"), "{why}");
     flip(largest);
-    let (_, why) = shell.ends(1, &format!("backup restore {target} --bucket none")).await;
+    let (_, why) = shell.ends(1, &format!("backup restore {target} --bucket none --yes")).await;
     assert!(why.contains("has no bucket none"), "{why}");
 
-    shell.ends(0, &format!("backup delete {target} {}", name(&second))).await;
+    shell.ends(0, &format!("backup delete {target} {} --yes", name(&second))).await;
     assert_eq!(files_below(&backups), [renamed], "only the foreign file stays");
 }
 
@@ -163,8 +163,10 @@ async fn a_restore_that_has_failed_continues_where_it_was() {
     let of_a =
         shell.at(&new, 0).with("STARLING_TOKEN", token["secret"].as_str().expect("a secret"));
     assert!(of_a.ends(1, &format!("backup create {target}")).await.1.contains("forbidden"));
-    assert!(of_a.ends(1, &format!("backup restore {target}")).await.1.contains("can't restore b"));
-    let (result, told) = admin.ends(1, &format!("backup restore {target} --json")).await;
+    assert!(
+        of_a.ends(1, &format!("backup restore {target} --yes")).await.1.contains("can't restore b")
+    );
+    let (result, told) = admin.ends(1, &format!("backup restore {target} --json --yes")).await;
     let result: Value = serde_json::from_str(&result).expect("JSON");
     assert_eq!(
         result["buckets"]["a"],

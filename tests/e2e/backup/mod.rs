@@ -11,6 +11,7 @@ mod keeping;
 mod large_values;
 mod restoring;
 mod s3;
+mod s3_quirks;
 mod siblings;
 
 use std::collections::BTreeMap;
@@ -253,7 +254,7 @@ impl Source {
         }
         let properties = cluster.ask(0, Request::get("/v1/buckets")).await.expect(200).json();
         cluster.ask(0, Request::delete("/v1/kv/bulk/1")).await.expect(204);
-        shell.at(&cluster, 0).json(&format!("backup restore {target} --bucket bulk")).await;
+        shell.at(&cluster, 0).json(&format!("backup restore {target} --bucket bulk --yes")).await;
         let came_back = cluster.ask(1, Request::get("/v1/kv/bulk/1")).await;
         assert_eq!(came_back.expect(200).text(), filling(1));
         cluster.ask(1, Request::get("/v1/kv/bulk/0")).await.expect(404);
@@ -261,7 +262,7 @@ impl Source {
 
         let new = Cluster::start(3).await;
         let shell = shell.at(&new, 0);
-        shell.json(&format!("backup restore {target}")).await;
+        shell.json(&format!("backup restore {target} --yes")).await;
         assert_eq!(new.ask(0, Request::get("/v1/buckets")).await.expect(200).json(), properties);
         for (bucket, expected) in expected {
             assert_eq!(contents(&shell, bucket).await, expected, "{bucket}");

@@ -104,7 +104,10 @@ async fn a_backup_that_is_killed_half_way_continues_and_is_restored() {
     let stranger = shell.clone().with("AWS_SECRET_ACCESS_KEY", "wrong");
     assert!(stranger.ends(1, &format!("backup list {TARGET}")).await.1.contains("can't list"));
     shell
-        .ends(0, &format!("backup delete {TARGET} {}", made["name"].as_str().expect("a name")))
+        .ends(
+            0,
+            &format!("backup delete {TARGET} {} --yes", made["name"].as_str().expect("a name")),
+        )
         .await;
     assert_eq!(files_below(&root).len(), 0);
 }

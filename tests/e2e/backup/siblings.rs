@@ -60,10 +60,12 @@ async fn a_bucket_that_uses_lww_gets_the_newest_value_among_siblings() {
     let line = r#"{"key": "k", "versions": [{"text": "new", "modified": "2020-01-02T00:00:00Z"},
         {"text": "old", "modified": "2020-01-01T00:00:00Z"}]}"#;
     std::fs::write(&unsorted, line.replace('\n', "") + "\n{\"next\": null}").expect("written");
-    shell.ends(0, "bucket set b --resolve lww").await;
-    for command in
-        [format!("{restore} --keep-properties"), import, format!("import b {}", unsorted.display())]
-    {
+    shell.ends(0, "bucket set b --resolve lww --yes").await;
+    for command in [
+        format!("{restore} --keep-properties --yes"),
+        import,
+        format!("import b {}", unsorted.display()),
+    ] {
         cluster.ask(0, Request::put("/v1/kv/b/k", "present")).await.expect(204);
         shell.ends(0, &command).await;
         let read = cluster.ask(0, Request::get("/v1/kv/b/k")).await;
@@ -76,10 +78,10 @@ async fn no_sibling_is_left_out_while_a_transition_is_about_to_end_lww() {
     let (mut cluster, shell, [restore, import]) = save(3, &[("k", &[Some("a"), Some("b")])]).await;
     let saved = contents(&shell, "b").await;
     shell.ends(0, "bucket drop b --yes").await;
-    shell.ends(0, "bucket set b --resolve lww").await;
+    shell.ends(0, "bucket set b --resolve lww --yes").await;
     cluster.kill9(2);
     cluster.wait_state(0, 2, "down").await;
-    shell.ends(0, "bucket set b --n 2 --resolve siblings").await;
+    shell.ends(0, "bucket set b --n 2 --resolve siblings --yes").await;
     let restore = format!("{restore} --only-missing");
     for command in [&restore, &import] {
         assert!(shell.ends(1, command).await.1.contains("node-3, which is down"), "{command}");

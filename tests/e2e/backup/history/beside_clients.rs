@@ -201,7 +201,7 @@ async fn a_dry_run_changes_nothing_and_a_restore_leaves_changes_on() {
         [json!({"k": "new"}), json!({})]
     );
 
-    site.backup(0, "restore").await;
+    site.backup(0, "restore --yes").await;
     for bucket in ["own", "plain"] {
         assert_eq!(site.values(bucket).await, json!({"k": "old"}));
         let properties =

@@ -102,10 +102,10 @@ async fn no_moment_after_a_damaged_or_missing_file_is_used() {
     assert_eq!([site.values("b").await, site.values("c").await], [json!({"k": 2}), json!({})]);
 
     fs::remove_file(site.files("b").iter().nth_back(1).expect("a file")).expect("deleted");
-    site.backup(1, "delete --history b --unusable").await;
+    site.backup(1, "delete --history b --unusable --yes").await;
     site.moment("b").await;
     site.backup(1, "verify").await;
-    site.backup(0, "delete --history b --unusable").await;
+    site.backup(0, "delete --history b --unusable --yes").await;
     site.backup(
         0,
         &format!("{restore} {}", site.listed("b").await["earliest"].as_str().expect("a time")),
@@ -173,7 +173,7 @@ async fn a_dropped_bucket_keeps_its_last_state_until_its_history_is_deleted() {
     follower.logs("b: moments from").await;
     let first = site.files("b").remove(0);
     site.put("b/second", json!(1)).await;
-    assert!(site.backup(1, "delete --history b").await.1.contains("Stop it first"));
+    assert!(site.backup(1, "delete --history b --yes").await.1.contains("Stop it first"));
     eventually("a copy replaces the first file", PATIENCE, || async { !first.exists() }).await;
     site.shell.ends(0, "bucket drop b --yes").await;
     follower.logs("it was dropped").await;
@@ -182,12 +182,13 @@ async fn a_dropped_bucket_keeps_its_last_state_until_its_history_is_deleted() {
     let undo =
         format!("undo b --from {}", site.listed("b").await["earliest"].as_str().expect("a time"));
     assert!(site.backup(1, &undo).await.1.contains("b was dropped"));
-    for line in ["create", "create", "delete --keep 1", "verify", "restore --at latest --bucket b"]
+    for line in
+        ["create", "create", "delete --keep 1 --yes", "verify", "restore --at latest --bucket b"]
     {
         site.backup(0, line).await;
     }
     assert_eq!(site.values("b").await, json!({"first": 0, "second": 1}));
     assert_eq!(site.listed("b").await["state"], "ended");
-    site.backup(0, "delete --history b").await;
+    site.backup(0, "delete --history b --yes").await;
     assert!(site.files("b").is_empty() && site.listed("b").await.is_null());
 }

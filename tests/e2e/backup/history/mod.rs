@@ -6,6 +6,7 @@ mod following;
 mod model;
 mod overlapping;
 mod recovering;
+mod retention;
 mod service;
 mod undoing;
 

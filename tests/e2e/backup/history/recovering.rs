@@ -15,7 +15,7 @@ async fn a_recovery_takes_each_bucket_from_its_newest_source() {
     let old = Site::start(1, &["followed", "ended"]).await;
     let follower = old.follow();
     follower.logs("ended: moments from").await;
-    old.shell.ends(0, "bucket set ended --changes false").await;
+    old.shell.ends(0, "bucket set ended --changes false --yes").await;
     follower.logs("its history stays").await;
     follower.stop().await;
     for bucket in ["followed", "ended", "plain"] {
@@ -36,7 +36,7 @@ async fn a_recovery_takes_each_bucket_from_its_newest_source() {
         assert_eq!(new.values(bucket).await, json!({"k": value}), "{bucket}");
     }
     assert_eq!(new.shell.json("bucket get followed").await["changes"], true);
-    assert!(new.backup(0, "restore").await.1.contains("NEWER than this backup: followed."));
+    assert!(new.backup(0, "restore --yes").await.1.contains("NEWER than this backup: followed."));
 
     old.shell.ends(0, "bucket set young --changes true").await;
     old.moment("young").await;
@@ -57,7 +57,7 @@ async fn verify_notices_the_loss_of_all_backups_or_of_a_whole_history() {
         site.backup(1, "verify").await;
         fs::rename(&aside, &folder).expect("moved");
     }
-    site.backup(0, "delete --history b").await;
+    site.backup(0, "delete --history b --yes").await;
     site.backup(0, "verify").await;
 }
 
@@ -219,4 +219,48 @@ async fn half_written_siblings_are_completed_after_one_has_expired() {
     sleep(Duration::from_secs(2)).await;
     site.backup(0, restore).await;
     assert_eq!(siblings("c").await.matches(r#""deleted":false"#).count(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_goes_on_after_a_failed_bucket_and_shows_the_state_of_each() {
+    let old = Site::start(1, &["fine", "shop --exact true"]).await;
+    let index = "index create shop by-mail /mail --unique";
+    old.shell.ends(0, index).await;
+    for key in ["fine/k", "invoices/k", "shop/ada"] {
+        old.put(key, json!({"mail": "a"})).await;
+    }
+    old.put("shop/bob", json!({"mail": "b"})).await;
+    old.backup(0, "create").await;
+    old.moment("fine").await;
+    old.moment("shop").await;
+
+    let new = Site { target: old.target.clone(), ..Site::start(1, &["shop --exact true"]).await };
+    new.shell.ends(0, index).await;
+    new.put("shop/early", json!({"mail": "a"})).await;
+    let (states, told) = new.backup(1, "recover --yes").await;
+    assert_eq!(new.values("invoices").await, json!({"k": {"mail": "a"}}));
+    for state in ["fine: 1 key\n", "invoices: 1 key\n", "shop: FAILED, so its 2 keys"] {
+        assert!(states.contains(state), "{states}");
+    }
+    assert!(told.contains("`starling backup recover` with --yes"), "{told}");
+
+    new.put("shop/early", json!({"mail": "c"})).await;
+    let (states, _) = new.backup(0, "recover --yes").await;
+    assert!(states.contains("fine: restored by an earlier run"), "{states}");
+    assert_eq!(new.values("shop").await["ada"], json!({"mail": "a"}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_without_any_sound_history_does_not_end_as_whole() {
+    let old = Site::start(1, &["damaged"]).await;
+    old.put("plain/k", json!(1)).await;
+    old.backup(0, "create").await;
+    old.put("damaged/k", json!(1)).await;
+    old.moment("damaged").await;
+    for file in old.files("damaged") {
+        fs::write(file, "rot").expect("written");
+    }
+    let new = Site { target: old.target.clone(), ..Site::start(1, &[]).await };
+    let (states, _) = new.backup(4, "recover --partial").await;
+    assert!(states.contains("damaged: LEFT OUT") && states.contains("plain: 1 key"), "{states}");
 }

@@ -147,7 +147,7 @@ async fn all_kinds_of_values_come_back_also_across_a_reset() {
     write_all_kinds(&site.cluster).await;
     site.shell.ends(0, "bucket set kinds --ttl 7d").await;
     let (expected, from) = (contents(&site.shell, "kinds").await, site.moment("kinds").await);
-    site.shell.ends(0, "bucket set kinds --changes false").await;
+    site.shell.ends(0, "bucket set kinds --changes false --yes").await;
     site.shell.ends(0, "bucket clear kinds --yes").await;
     site.cluster.ask(0, Request::put("/v1/kv/kinds/siblings", "bad")).await.expect(204);
     site.shell.ends(0, "bucket set kinds --changes true --ttl 1d").await;
@@ -266,7 +266,7 @@ async fn a_reset_may_hide_a_repeated_deletion() {
     let from = site.moment("b").await;
     site.delete("b/k").await;
     let undo = format!("undo b --from {from} --to {} --yes", site.moment("b").await);
-    site.shell.ends(0, "bucket set b --changes false").await;
+    site.shell.ends(0, "bucket set b --changes false --yes").await;
     site.shell.ends(0, "bucket set b --changes true").await;
     // At first only the nodes know of the reset, and then the history has it.
     for _ in 0..2 {

@@ -1,0 +1,61 @@
+//! The retention that a target remembers, so that one start with a shorter `--keep` deletes nothing.
+
+use serde::{Deserialize, Serialize};
+
+use super::FollowOptions;
+use crate::documents::Sealed;
+use crate::history::timeline::Timeline;
+use crate::target::BackupTarget;
+use starling_types::Ttl;
+
+const PATH: &str = "history/retention.json";
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+
+#[derive(Serialize, Deserialize)]
+struct Retention {
+    keep: Ttl,
+}
+
+impl Sealed for Retention {}
+
+/// Returns the retention that a follower has to use, and stores it in the target. Call it before each deletion, because
+/// the target may have been swapped, or another follower may have raised it.
+pub async fn settle(target: &BackupTarget, options: &FollowOptions) -> anyhow::Result<Ttl> {
+    let asked = options.keep;
+    let stored = target.read::<Retention>(&PATH.into()).await?.sound().map(|it| it.keep);
+    let remembered = match stored {
+        // Consent for some buckets must not shorten the histories of the others.
+        _ if options.may_shorten && options.bucket.is_empty() => asked,
+        Some(stored) if stored.ms() >= asked.ms() => stored,
+        Some(_) => asked,
+        None => evident(target, asked).await?,
+    };
+    if stored != Some(remembered) {
+        // A full target takes no upload, and needs its deletions most. The next call tries again.
+        drop(target.write(&PATH.into(), &Retention { keep: remembered }).await);
+    }
+    Ok(if options.may_shorten { asked } else { remembered })
+}
+
+/// The retention of a target that has stored none: `asked`, unless a history was evidently kept for longer.
+async fn evident(target: &BackupTarget, asked: Ttl) -> anyhow::Result<Ttl> {
+    let mut longest_ms = 0;
+    for history in target.histories().await? {
+        longest_ms = longest_ms.max(kept_ms(&history.timeline().await?));
+    }
+    // Upkeep lets a history grow to less than twice its retention.
+    if longest_ms <= 2 * asked.ms() {
+        return Ok(asked);
+    }
+    let days = longest_ms.min(Ttl::MOST_MS).div_ceil(DAY_MS);
+    Ok(format!("{days}d").parse()?)
+}
+
+/// For how long a history has kept a file that upkeep could have replaced. Its first file with marks stays at any age.
+fn kept_ms(timeline: &Timeline<'_>) -> u64 {
+    let marked = timeline.files.iter().filter(|file| file.name.span().is_some());
+    let mut later = marked.skip(1).map(|file| file.name.followed_ms());
+    let Some(oldest_ms) = later.next() else { return 0 };
+    later.fold(timeline.end.followed_ms, u64::max).saturating_sub(oldest_ms)
+}
