@@ -20,7 +20,8 @@ spec:
       # Otherwise Kubernetes sets variables for each service, such as STARLING_PORT.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      # A node normally stops within 15 s. This is the longest wait of `shutdown_keeps_quorum`.
+      # A node normally stops within 15 s. This is the longest wait of `shutdown_keeps_quorum`. At its end the pod is
+      # killed even if a quorum needs it, so it has to outlast the refill of another pod.
       terminationGracePeriodSeconds: 86400
       securityContext:
         runAsNonRoot: true

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::signals::ignores_hangup;
 use starling_config::Settings;
-use starling_server::Controls;
+use starling_server::{Controls, extend_stop_timeout};
 
 /// The waits between SIGTERM and the stop.
 #[derive(Clone, Copy)]
@@ -74,7 +74,11 @@ impl NodeSignals {
         // Some supervisors send SIGTERM twice. The second one must not shorten the waits.
         let mut terminated = pin!(async {
             self.terminate.recv().await;
-            termination.wait(controls).await;
+            tokio::select! {
+                biased;
+                () = termination.wait(controls) => {}
+                never = extend_stop_timeout() => match never {},
+            }
         });
         loop {
             tokio::select! {

@@ -39,9 +39,12 @@ impl Controls {
         let mut logged = String::new();
         while let Some(reason) = self.claim_stop().await {
             if reason != logged {
+                // Our image has `kill` only in the shell.
+                let pid = std::process::id();
                 tracing::warn!(
                     reason,
-                    "the stop waits, because shutdown_keeps_quorum is on; SIGINT stops the node now"
+                    "the stop waits, because shutdown_keeps_quorum is on; to stop the node now, run \
+                     `sh -c 'kill -INT {pid}'` on its machine or in its container"
                 );
                 logged = reason;
             }

@@ -52,6 +52,7 @@ use self::samples::{
     register_samples, register_time_samples,
 };
 use self::security::{log_auth, open_credentials, peer_options};
+pub use self::service_manager::extend_stop_timeout;
 use self::sites::HttpSites;
 use starling_config::{MemoryLimit, Settings};
 use starling_http::{HttpLimits, Observer, Opening, Origins, Port};

@@ -1,5 +1,6 @@
-//! Tells systemd (`Type=notify`) when the node has started, and why it does not serve.
+//! Tells systemd (`Type=notify`) when the node has started, why it does not serve, and that its stop needs more time.
 
+use std::convert::Infallible;
 use std::env;
 use std::sync::Weak;
 use std::time::Duration;
@@ -17,6 +18,11 @@ const LONGEST_WAIT_FOR_PEERS: Duration = Duration::from_secs(10);
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
+/// How long systemd waits for the stop after each extension. It has to cover [`EXTEND_EVERY`] and the stop itself.
+const STOP_EXTENSION_USEC: u32 = 60_000_000;
+
+const EXTEND_EVERY: Duration = Duration::from_secs(2);
+
 /// Reports each change of the `/readyz` status, until the node is dropped. It never sends `STOPPING`: a node also stops
 /// to reopen its store, and systemd would then end the process.
 pub(super) async fn report(node: Weak<Node>) {
@@ -30,19 +36,31 @@ pub(super) async fn report(node: Weak<Node>) {
             || readiness == Readiness::Ready
             || began.elapsed() >= LONGEST_WAIT_FOR_PEERS;
         if has_started && reported.as_ref() != Some(&readiness) {
-            notify(&readiness);
+            notify_started(&readiness);
             reported = Some(readiness);
         }
         sleep(LOOK_EVERY).await;
     }
 }
 
-fn notify(readiness: &Readiness) {
+/// Keeps systemd from killing the process after `TimeoutStopSec`, until this future is dropped.
+pub async fn extend_stop_timeout() -> Infallible {
+    loop {
+        notify(&[NotifyState::ExtendTimeoutUsec(STOP_EXTENSION_USEC)]);
+        sleep(EXTEND_EVERY).await;
+    }
+}
+
+fn notify_started(readiness: &Readiness) {
     let status = match readiness {
         Readiness::Ready => "serving".into(),
         Readiness::NotReady(why) => format!("not serving: {}", why.replace('\n', " ")),
     };
-    if let Err(error) = sd_notify::notify(&[NotifyState::Ready, NotifyState::Status(&status)]) {
+    notify(&[NotifyState::Ready, NotifyState::Status(&status)]);
+}
+
+fn notify(states: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(states) {
         tracing::warn!(%error, "can't notify systemd: check NOTIFY_SOCKET");
     }
 }

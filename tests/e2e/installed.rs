@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rustix::process::Signal;
 use tokio::net::UnixDatagram;
 use tokio::time::timeout;
 
@@ -43,6 +44,19 @@ async fn a_node_that_reports_that_it_serves_is_ready() {
     let socket = launch_as_service(&mut cluster);
     while notification(&socket).await != SERVING {}
     cluster.ask(0, Request::get("/readyz")).await.expect(200);
+}
+
+#[tokio::test]
+async fn a_node_extends_the_timeout_of_systemd_for_as_long_as_its_stop_waits() {
+    let mut cluster = Cluster::planned(1, "shutdown_delay = \"1h\"\n");
+    let socket = launch_as_service(&mut cluster);
+    while notification(&socket).await != SERVING {}
+    cluster.signal(0, Signal::TERM);
+    for _ in 0..2 {
+        while notification(&socket).await != "EXTEND_TIMEOUT_USEC=60000000\n" {}
+    }
+    cluster.signal(0, Signal::INT);
+    assert!(cluster.ended(0).await.success());
 }
 
 #[test]

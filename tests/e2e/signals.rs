@@ -69,6 +69,20 @@ async fn a_node_that_keeps_the_quorum_stops_only_when_the_others_can_do_without_
 }
 
 #[tokio::test]
+async fn the_command_in_the_log_ends_a_waiting_stop() {
+    let mut cluster = Cluster::with(3, "shutdown_keeps_quorum = true\n").await;
+    cluster.kill9(2);
+    cluster.wait_state(0, 2, "down").await;
+    cluster.signal(0, Signal::TERM);
+    logs(&cluster, "can't stop while node-3 is not up").await;
+    let log = cluster.nodes[0].log();
+    let line = log.lines().find(|line| line.contains("the stop waits")).expect("it is logged");
+    let command = line.split('`').nth(1).expect("the line has a command");
+    assert!(Command::new("sh").args(["-c", command]).status().expect("it runs").success());
+    assert!(cluster.ended(0).await.success());
+}
+
+#[tokio::test]
 async fn sighup_reloads_the_filter_and_wrong_settings_change_nothing() {
     let cluster = Cluster::start(1).await;
     cluster.write_settings(0, "log.filter = \"info,starling::http=debug\"\n");
