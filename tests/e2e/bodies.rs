@@ -112,3 +112,21 @@ async fn headers_byte_by_byte_are_408() {
     answer.expect_problem(408, "body-timeout");
     cluster.assert_untouched("slow", "k").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transfer_coding_other_than_chunked_is_501_and_nothing_is_written() {
+    let cluster = Cluster::start(1).await;
+    let put = async |codings: &str| {
+        let head = format!("PUT /v1/kv/b/k HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: {codings}");
+        let request = format!("{head}\r\n\r\n3\r\nabc\r\n0\r\n\r\n");
+        let mut connection = open(&cluster).await;
+        connection.send(request.as_bytes()).await.expect("sent");
+        connection.answer("PUT").await.expect("a response")
+    };
+    for codings in ["gzip, chunked", "gzip\r\nTransfer-Encoding: chunked", "chunked,chunked"] {
+        let refused = put(codings).await.expect_problem(501, "not-implemented");
+        assert_eq!(refused.json()["maybe_applied"], false);
+    }
+    cluster.assert_untouched("b", "k").await;
+    put("Chunked").await.expect(204);
+}

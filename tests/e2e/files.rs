@@ -74,8 +74,11 @@ async fn a_date_gives_304_only_while_no_other_value_can_have_it() {
 async fn a_body_that_does_not_match_its_digest_is_not_stored() {
     let cluster = Cluster::start(1).await;
     let sha_256 = "sha-256=:ungWv48Bz+pBQUDeXa4iI7ADYaOWF3qctBD/YfIAFa0=:";
-    for (name, of_abc) in [("Content-Digest", sha_256), ("Content-MD5", "kAFQmDzST7DWlj99KOF/cg==")]
-    {
+    for (name, of_abc) in [
+        ("Content-Digest", sha_256),
+        ("Repr-Digest", sha_256),
+        ("Content-MD5", "kAFQmDzST7DWlj99KOF/cg=="),
+    ] {
         let put =
             |body: Vec<u8>| Request::put(format!("/v1/kv/b/{name}"), body).header(name, of_abc);
         for wrong in [b"abd".to_vec(), vec![0; 200_000]] {
@@ -84,4 +87,18 @@ async fn a_body_that_does_not_match_its_digest_is_not_stored() {
         cluster.assert_untouched("b", name).await;
         cluster.ask(0, put(b"abc".to_vec())).await.expect(204);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repr_digest_covers_the_body_with_its_content_coding() {
+    const ABC_IN_DEFLATE: &[u8] = b"\x78\x9c\x4b\x4c\x4a\x06\x00\x02\x4d\x01\x27";
+    let cluster = Cluster::start(1).await;
+    let put = |digest: &str| {
+        let put = Request::put("/v1/kv/b/k", ABC_IN_DEFLATE.to_vec());
+        put.header("Content-Encoding", "deflate").header("Repr-Digest", digest)
+    };
+    let of_decoded = "sha-256=:ungWv48Bz+pBQUDeXa4iI7ADYaOWF3qctBD/YfIAFa0=:";
+    cluster.ask(0, put(of_decoded)).await.expect_problem(400, "digest-mismatch");
+    cluster.assert_untouched("b", "k").await;
+    cluster.ask(0, put("sha-256=:MsRmoiLiow8aDy8chLZHldTsHuEh8ZxXk5F/pgwhvuI=:")).await.expect(204);
 }

@@ -112,7 +112,8 @@ pub static ABOUT: [About; 67] = [
         StatusCode::BAD_REQUEST,
         "The body does not match its digest",
         [
-            "The body that has arrived does not have the digest in Content-Digest or Content-MD5. Nothing was written.",
+            "The body that has arrived does not have the digest in Content-Digest, Repr-Digest or Content-MD5. \
+             Nothing was written.",
             "Send the request again. If that fails too, compute the digest from the bytes as they are sent, after any \
              compression.",
         ],
@@ -622,7 +623,11 @@ pub static ABOUT: [About; 67] = [
         "not-implemented",
         StatusCode::NOT_IMPLEMENTED,
         "This is not implemented",
-        ["The call is part of the API, but this version can't do it.", "Use a newer version."],
+        [
+            "The request has a Transfer-Encoding other than chunked, or this version can't do the call. Nothing was \
+             written.",
+            "Send the body with Content-Length, or only chunked. For a call that this version lacks, use a newer one.",
+        ],
     ),
     later(
         about(

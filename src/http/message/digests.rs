@@ -1,4 +1,8 @@
-//! `Content-Digest` (RFC 9530) and `Content-MD5` (RFC 1864), with which a client protects a body on its way.
+//! `Content-Digest`, `Repr-Digest` (RFC 9530) and `Content-MD5` (RFC 1864), with which a client protects a body on its
+//! way.
+//!
+//! All three cover the same bytes here. A representation includes its content coding, no call takes a part of one, and
+//! a request that changes a value is represented by its own body, not by the result (RFC 9530, sections 3 and 3.1).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -9,6 +13,7 @@ use ring::digest::{SHA256, SHA512, digest};
 use super::error::{Code, Failure};
 
 static CONTENT_DIGEST: HeaderName = HeaderName::from_static("content-digest");
+static REPR_DIGEST: HeaderName = HeaderName::from_static("repr-digest");
 static CONTENT_MD5: HeaderName = HeaderName::from_static("content-md5");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,12 +62,17 @@ impl ExpectedDigests {
             })?;
             self.0.push((Algorithm::Md5, expected));
         }
-        for line in fields.get_all(&CONTENT_DIGEST) {
-            line.to_str().ok().and_then(|members| self.add_members(members)).ok_or_else(|| {
-                let detail =
-                    "Content-Digest has the form sha-256=:DIGEST:, with the digest in base64";
-                Failure::new(Code::InvalidRequest, detail)
-            })?;
+        for name in [&CONTENT_DIGEST, &REPR_DIGEST] {
+            for line in fields.get_all(name) {
+                line.to_str().ok().and_then(|members| self.add_members(members)).ok_or_else(
+                    || {
+                        let detail = format!(
+                            "{name} has the form sha-256=:DIGEST:, with the digest in base64"
+                        );
+                        Failure::new(Code::InvalidRequest, detail)
+                    },
+                )?;
+            }
         }
         Ok(())
     }
@@ -155,6 +165,7 @@ mod tests {
     fn a_malformed_digest_is_refused() {
         for line in ["sha-256", "sha-256=RK/0", "sha-256=:RK/0", "sha-256=:*:"] {
             assert_eq!(checked(&CONTENT_DIGEST, line, BODY), Err(Code::InvalidRequest), "{line}");
+            assert_eq!(checked(&REPR_DIGEST, line, BODY), Err(Code::InvalidRequest), "{line}");
         }
         assert_eq!(checked(&CONTENT_MD5, "AAAA", BODY), Err(Code::InvalidRequest));
     }

@@ -9,7 +9,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::response::Response;
 use futures_util::FutureExt;
-use http::header::{CACHE_CONTROL, CONNECTION, DATE, HOST};
+use http::header::{CACHE_CONTROL, CONNECTION, DATE, HOST, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Version};
 use tokio::time::Instant;
@@ -163,6 +163,7 @@ impl App {
         let head = call.head;
         check_target(head)?;
         check_host(head)?;
+        check_transfer_coding(&head.headers)?;
         if let Some(answer) = self.origins.preflight(head) {
             return Ok(answer);
         }
@@ -282,6 +283,19 @@ fn check_host(head: &Parts) -> Result<(), Failure> {
         (Some(_), None) => "the Host header is not a name or an address, with or without a port",
     };
     Err(Failure::new(Code::InvalidRequest, detail))
+}
+
+/// Refuses a body that would still be encoded after hyper has removed one layer of `chunked` (RFC 9112, section 6.1).
+/// hyper itself refuses a request whose last coding is not `chunked`.
+fn check_transfer_coding(headers: &HeaderMap) -> Result<(), Failure> {
+    let lines = headers.get_all(TRANSFER_ENCODING).into_iter();
+    let codings = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+    if codings.filter(|coding| !coding.trim_ascii().is_empty()).count() > 1 {
+        let detail = "the only Transfer-Encoding that a node decodes is a single chunked; to store a \
+                      compressed value, name its coding in Content-Encoding";
+        return Err(Failure::new(Code::NotImplemented, detail));
+    }
+    Ok(())
 }
 
 /// Whether `host` has only the characters of `uri-host [":" port]`. An empty host is valid.

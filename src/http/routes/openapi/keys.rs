@@ -77,7 +77,7 @@ fn key_path(id: &str, key: &str) -> Value {
         &format!("get{id}"),
         "Read a key",
         read,
-        with_errors(kv_read(), &[400, 404, 405, 406, 408, 409, 412, 416, 429, 500, 501, 503, 504]),
+        with_errors(kv_read(), &[400, 404, 405, 406, 408, 409, 412, 416, 429, 500, 503, 504]),
     ));
     let write = write_parameters(key);
     path.insert("put".into(), put(id, write.clone()));
@@ -88,7 +88,7 @@ fn key_path(id: &str, key: &str) -> Value {
         &format!("delete{id}"),
         "Delete a value: write a tombstone",
         write,
-        with_errors(kv_write(), &[400, 405, 408, 409, 412, 422, 429, 500, 501, 503, 504, 507]),
+        with_errors(kv_write(), &[400, 405, 408, 409, 412, 422, 429, 500, 503, 504, 507]),
     );
     if let Some(parameters) = delete["parameters"].as_array_mut() {
         parameters.push(parameter("Yield"));
@@ -126,11 +126,19 @@ fn put(id: &str, write: Value) -> Value {
         &format!("put{id}"),
         "Store a value",
         write,
-        with_errors(kv_write(), &[400, 405, 408, 409, 412, 413, 422, 429, 500, 501, 503, 504, 507]),
+        with_errors(kv_write(), &[400, 405, 408, 409, 412, 413, 422, 429, 500, 503, 504, 507]),
     );
     if let Some(parameters) = put["parameters"].as_array_mut() {
-        let more =
-            ["Ttl", "TtlHeader", "ContentEncoding", "ContentDigest", "ContentMd5", "Meta", "Yield"];
+        let more = [
+            "Ttl",
+            "TtlHeader",
+            "ContentEncoding",
+            "ContentDigest",
+            "ReprDigest",
+            "ContentMd5",
+            "Meta",
+            "Yield",
+        ];
         parameters.extend(more.map(parameter));
     }
     put["requestBody"] = body(
@@ -151,7 +159,7 @@ fn edit(id: &str, write: Value) -> Value {
         &format!("edit{id}"),
         "Edit a JSON value in a document bucket or an exact bucket. ttl defaults to keep",
         write,
-        with_errors(done, &[400, 405, 408, 409, 412, 413, 422, 429, 500, 501, 503, 504, 507]),
+        with_errors(done, &[400, 405, 408, 409, 412, 413, 422, 429, 500, 503, 504, 507]),
     );
     if let Some(parameters) = edit["parameters"].as_array_mut() {
         parameters.extend(["Ttl", "TtlHeader", "Rewrite"].map(parameter));
@@ -166,10 +174,7 @@ fn patch(id: &str, write: Value) -> Value {
         &format!("patch{id}"),
         "Set a new expiry, and keep the value",
         write,
-        with_errors(
-            kv_write(),
-            &[400, 404, 405, 408, 409, 412, 413, 422, 429, 500, 501, 503, 504, 507],
-        ),
+        with_errors(kv_write(), &[400, 404, 405, 408, 409, 412, 413, 422, 429, 500, 503, 504, 507]),
     );
     if let Some(parameters) = patch["parameters"].as_array_mut() {
         parameters.extend(["NewTtl", "NewTtlHeader"].map(parameter));

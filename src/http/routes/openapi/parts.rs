@@ -45,8 +45,8 @@ pub fn bytes() -> Value {
     json!({"type": "string", "format": "binary"})
 }
 
-/// Every call can have these errors: the target or the headers are too long.
-const ALWAYS: [u16; 2] = [414, 431];
+/// Every call can have these errors: the target or the headers are too long, or the transfer coding is unknown.
+const ALWAYS: [u16; 3] = [414, 431, 501];
 
 /// Adds the errors with these statuses, and those that every call can have.
 pub fn with_errors(mut responses: Value, statuses: &[u16]) -> Value {
@@ -359,7 +359,7 @@ fn flags() -> [(&'static str, Value); 7] {
     ]
 }
 
-fn request_headers() -> [(&'static str, Value); 15] {
+fn request_headers() -> [(&'static str, Value); 16] {
     let header = |name: &str, description: &str| {
         let schema = json!({"type": "string"});
         json!({"name": name, "in": "header", "description": description, "schema": schema})
@@ -439,6 +439,13 @@ fn request_headers() -> [(&'static str, Value); 15] {
         (
             "ContentDigest",
             header("Content-Digest", "The body's digest, as sha-256=:BASE64: or sha-512=:BASE64:"),
+        ),
+        (
+            "ReprDigest",
+            header(
+                "Repr-Digest",
+                "Like Content-Digest: the body's digest as it is sent, after any Content-Encoding",
+            ),
         ),
         ("ContentMd5", header("Content-MD5", "The body's MD5 digest, in base64 or hex")),
         (
