@@ -130,7 +130,9 @@ fn written(node: &Node, reply: &Reply, version: Option<u8>) -> Bytes {
     };
     let tells_clock = is_regular && node.layout.level() >= CLOCK_VOTES_SINCE;
     let own_clock_ms = tells_clock.then(|| runtime.clock.wall_ms());
-    let mark = Some(node.peers.starts.own_mark());
+    // A peer discards a reply whose mark names a start that it has not registered, and a node greets late in its start.
+    let is_starting = matches!(reply, Ok(Answer::Status(status)) if status.starting.is_some());
+    let mark = (!is_starting).then(|| node.peers.starts.own_mark());
     encode_reply(reply, version, Aside { time_ms, mark, strain, own_clock_ms, ..Aside::default() })
         .or_else(|_| encode_reply(&not_serving, version, Aside::default()))
         .expect("every version has refusals")

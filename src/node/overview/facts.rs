@@ -379,14 +379,15 @@ impl Overview {
         let suspects = look.layout.others().filter(|peer| peer.state() == NodeState::Suspect);
         let starts = &self.peers.starts;
         let away = || look.layout.others().filter(|peer| !peer.is_up());
-        let restored = away().filter(|peer| starts.is_behind(peer)).map(|peer| peer.id.clone());
+        let restored = away().filter(|peer| starts.is_behind(peer));
+        let restored: Vec<NodeId> = restored.map(|peer| peer.id.clone()).collect();
         let moved =
             away().filter_map(|peer| Some((peer.id.clone(), starts.claimed_address(peer)?.into())));
         let down = self.down(look, &emptied);
         let mut starting = self.starting();
         // Don't also report a node with a lost disk as starting: that status comes from its empty replacement at the
-        // same address.
-        starting.retain(|(id, _)| !emptied.contains(id));
+        // same address. An older copy has its own finding too.
+        starting.retain(|(id, _)| !emptied.contains(id) && !restored.contains(id));
         let mut copies = look.copies.left.clone();
         // A node that has lost its disk can't restore a quorum.
         copies.rescuers.retain(|id| down.iter().any(|away| away.node == *id));
@@ -399,7 +400,7 @@ impl Overview {
             down,
             to_rebuild: emptied.iter().find(|id| self.topology.must_rebuild(state, id)).cloned(),
             emptied,
-            restored: restored.collect(),
+            restored,
             moved: moved.collect(),
             namesakes,
             given_up: lost.map(|node| node.id.clone()).collect(),

@@ -48,6 +48,10 @@ const MEMORY: Duration = Duration::from_secs(1);
 /// The timeout of a status request. The client waits this long at most.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// How long a node still counts as starting after its last report. It misses some polls while it is busy, or binds its
+/// ports again. After this time it may have died.
+const STARTING_MEMORY: Duration = Duration::from_secs(5);
+
 pub struct Overview {
     pub histories: histories::HistoryReports,
     runtime: Arc<Runtime>,
@@ -86,6 +90,12 @@ struct ReportedStatus {
     status: Arc<Status>,
     /// A lower bound on how far its clock was ahead of this node's, in ms; negative if behind. `None` if not reported.
     clock_ahead_ms: Option<i64>,
+}
+
+impl ReportedStatus {
+    fn is_recent_start(&self) -> bool {
+        self.status.starting.is_some() && self.at.elapsed() < STARTING_MEMORY
+    }
 }
 
 impl Overview {
@@ -146,10 +156,9 @@ impl Overview {
         peer.is_some_and(|peer| self.start_of(peer) != reported.start)
     }
 
-    /// Whether a node was serving when it reported, and has neither started again nor been replaced since.
+    /// Whether a node has neither started again nor been replaced since it reported.
     fn still_counts(&self, layout: &Layout, id: &NodeId, reported: &ReportedStatus) -> bool {
-        reported.status.starting.is_none()
-            && layout.peer(id).is_some_and(|peer| peer.incarnation == reported.incarnation)
+        layout.peer(id).is_some_and(|peer| peer.incarnation == reported.incarnation)
             && !self.is_outdated(layout, id, reported)
     }
 
@@ -164,7 +173,7 @@ impl Overview {
         let deadline = Instant::now() + ASK_TIMEOUT;
         let answers = join_all(layout.others().map(|peer| self.ask(layout, peer, deadline))).await;
         let mut reported = self.reported.lock();
-        // Discard old "starting" statuses, because such a node may have died since.
+        reported.retain(|_, it| it.status.starting.is_none() || it.is_recent_start());
         reported.retain(|id, reported| self.still_counts(layout, id, reported));
         reported.extend(answers.into_iter().flatten());
         drop(reported);
@@ -199,7 +208,7 @@ impl Overview {
     /// The latest status that each node reported while serving, including this node's.
     fn all_reported(&self, layout: &Layout) -> BTreeMap<NodeId, ReportedStatus> {
         let mut all = self.reported.lock().clone();
-        all.retain(|id, reported| self.still_counts(layout, id, reported));
+        all.retain(|id, it| it.status.starting.is_none() && self.still_counts(layout, id, it));
         let me = layout.this();
         if let Ok(status) = self.own_status() {
             let (incarnation, at) = (me.incarnation, Instant::now());

@@ -393,3 +393,21 @@ async fn every_node_warns_of_a_history_that_has_stopped_also_after_a_restart() {
     tokio::time::sleep(Duration::from_secs(100)).await;
     assert_eq!(code(&world).await, "healthy");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_reported_as_starting_before_it_greets_and_until_it_stays_silent() {
+    const DOWN: &str = "All data is safe. Start node-3 again.";
+    const STARTING: &str = "All data is safe. node-3 is starting.";
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    world.crash(3);
+    says(&world, 1, DOWN).await;
+    let disk = world.take_disk(3);
+    let opened = world.open_at(3, 3, disk).await.expect("it opens");
+    says(&world, 1, STARTING).await;
+
+    opened.node.stop().await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(sentence(&world, 1).await, STARTING, "one failed call proves nothing");
+    says(&world, 1, DOWN).await;
+}
