@@ -146,6 +146,9 @@ pub struct NodeView {
     pub weight: f64,
     /// A node's state according to the failure detector.
     pub state: NodeState,
+    /// Whether its process runs and does not serve yet. Its `state` may be `down` meanwhile.
+    #[serde(default)]
+    pub starting: bool,
     /// A node's role in the layout.
     pub role: NodeRole,
     /// How many partition replicas the node holds, summed over all replication factors.

@@ -48,6 +48,11 @@ impl ClusterView {
 }
 
 impl NodeView {
+    /// Whether the node is down, and not starting either.
+    pub fn needs_start(&self) -> bool {
+        self.state == NodeState::Down && !self.starting
+    }
+
     /// The reason why the node is not a full replica yet.
     pub fn why_behind(&self) -> Option<String> {
         let status = self.status.as_ref();

@@ -147,3 +147,41 @@ async fn a_node_that_opens_its_data_is_named_and_scripts_can_wait_for_it() {
     .await;
     assert!(run(&["acknowledge"]).await.status.success());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_reopens_its_store_to_replace_itself_is_not_called_down() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.kill9(2);
+    cluster.wait_state(0, 2, "down").await;
+    fs::remove_dir_all(cluster.nodes[2].data_dir()).expect("removed");
+    let library = cluster.compile_library("hanging_disk");
+    let hangs = cluster.folder().join("hangs");
+    cluster.launch_under(2, &[("LD_PRELOAD", &library), ("HANGS_WHILE", &hangs)]);
+    eventually("node-3 waits", Duration::from_secs(60), || async {
+        cluster.nodes[2].log().contains("holds none of its data")
+    })
+    .await;
+    fs::write(&hangs, "").expect("written");
+
+    let node = format!("http://{}", cluster.http(0));
+    let words =
+        ["cluster", "apply", "--replace", "node-3=node-3", "--yes", "--wait", "--node", &node];
+    let mut apply = Process::start(&words, &cluster.folder().join("apply.log"));
+    eventually("the failure detector gives up", Duration::from_secs(60), || async {
+        let view = cluster.ask(0, Request::get("/v1/cluster")).await.json();
+        let nodes = view["nodes"].as_array().expect("nodes");
+        nodes.iter().any(|node| node["role"] == "joining" && node["state"] == "down")
+    })
+    .await;
+    let late_log = cluster.folder().join("late.log");
+    let mut late = Process::start(&words, &late_log);
+    eventually("a second command shows the wait", Duration::from_secs(60), || async {
+        late.log().contains("waiting for node-3")
+    })
+    .await;
+    fs::remove_file(&hangs).expect("removed");
+    for command in [&mut apply, &mut late] {
+        assert!(command.wait(Duration::from_secs(120)).await.success(), "{}", command.log());
+        assert!(!command.log().contains("--dead"), "{}", command.log());
+    }
+}

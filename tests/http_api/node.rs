@@ -384,6 +384,7 @@ impl Service for Script {
             since: None,
             may_stop: true,
             tls: None,
+            starting: false,
             auth: None,
             status: None,
         };

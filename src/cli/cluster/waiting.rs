@@ -1,16 +1,16 @@
 //! Advice for a transition that waits for a node that is down.
 
-use starling_api::cluster::{ClusterView, NodeRole, NodeState, PhaseView};
+use starling_api::cluster::{ClusterView, NodeRole, NodeView, PhaseView};
 use starling_types::LOST_SOURCES_SINCE;
 
 /// Returns advice for each node that blocks the transition because it is down.
 pub(super) fn advice(cluster: &ClusterView) -> Vec<String> {
     let Some(transition) = &cluster.transition else { return Vec::new() };
     let is_down = |id: &&String| {
-        // A node whose disk was lost is listed a second time, and may be up in that entry.
+        // A node whose disk was lost is listed a second time, and may be up or starting in that entry.
         let mut of_this_name =
             cluster.nodes.iter().filter(|node| node.id.as_str() == *id).peekable();
-        of_this_name.peek().is_some() && of_this_name.all(|node| node.state == NodeState::Down)
+        of_this_name.peek().is_some() && of_this_name.all(NodeView::needs_start)
     };
     let down = transition.waiting_for.iter().filter(is_down);
     let is_ending = transition.phase == PhaseView::Finish;
@@ -65,6 +65,13 @@ mod tests {
 
     use super::advice;
     use crate::cluster::tests::cluster;
+
+    #[test]
+    fn a_starting_node_gets_no_advice() {
+        let old = json!({"id": "b", "state": "down", "role": "leaving"});
+        let new = json!({"id": "b", "state": "down", "role": "joining", "starting": true});
+        assert!(advice(&cluster(&[old, new], &json!({"waiting_for": ["b"]}))).is_empty());
+    }
 
     #[test]
     fn down_nodes_that_block_a_transition_are_listed_with_advice() {

@@ -12,7 +12,7 @@ use crate::output;
 use starling_admin::access::Access;
 use starling_admin::client::read;
 use starling_admin::polling::{self, NotYet, fetch};
-use starling_api::cluster::{ClusterView, NodeRole, NodeState};
+use starling_api::cluster::{ClusterView, NodeRole};
 
 pub(super) async fn run(path: &Path, count: u16) -> anyhow::Result<Outcome> {
     let (folder, founders) = Folder::visit(path)?;
@@ -42,7 +42,7 @@ fn check_joined(cluster: &ClusterView, new: &[NodePlan]) -> anyhow::Result<()> {
     if cluster.transition.is_none() && new.iter().all(is_member) {
         return Ok(());
     }
-    bail!(NotYet(match cluster.nodes.iter().find(|node| node.state == NodeState::Down) {
+    bail!(NotYet(match cluster.nodes.iter().find(|node| node.needs_start()) {
         Some(down) => format!("{} is down; start it", down.id),
         None if cluster.transition.is_some() => "the new nodes are receiving their data".into(),
         None => "the new nodes are starting".into(),

@@ -192,6 +192,7 @@ impl Topology {
                 Some(peer) => peer.state(),
                 None => NodeState::Down,
             },
+            starting: false,
             role,
             vnodes: match role {
                 NodeRole::Joining => next.map(held).sum(),
@@ -294,6 +295,7 @@ fn candidate_view(candidate: &Candidate) -> NodeView {
         peer: joiner.peer.clone(),
         weight: joiner.weight.as_f64(),
         state: NodeState::Up,
+        starting: false,
         role: NodeRole::Candidate,
         vnodes: 0,
         software: Some(software.clone()),

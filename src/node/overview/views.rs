@@ -59,6 +59,7 @@ impl Overview {
                 || facts.dead_links.iter().any(|(one, other)| ![one, other].contains(&&node.id));
             let is_listed = is_live(&layout, node);
             node.may_stop = !is_listed || !is_needed;
+            node.starting = is_listed && facts.starting.iter().any(|(id, _)| *id == node.id);
             let reported = reported.get(&node.id).filter(|_| is_listed);
             node.tls = reported.and_then(|reported| reported.status.tls);
             node.auth = reported

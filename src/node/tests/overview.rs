@@ -8,8 +8,8 @@ use super::topology::{join, three_and_a_candidate, write_all};
 use super::world::{World, id, keys, path};
 use crate::operation::{BucketChange, ChangeRequest, OperationError, Service};
 use crate::view::{ClusterView, CopiesView, NodeState, NodeView, PhaseView, Readiness, Severity};
-use starling_storage::Space;
 use starling_storage::schema::record_key;
+use starling_storage::{MemoryStore, Space};
 use starling_types::{Bucket, KeyPath, Level, Release, Weight};
 
 const WELL: &str = "All data is safe. Nothing to do.";
@@ -410,4 +410,25 @@ async fn a_node_is_reported_as_starting_before_it_greets_and_until_it_stays_sile
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(sentence(&world, 1).await, STARTING, "one failed call proves nothing");
     says(&world, 1, DOWN).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_replaces_itself_has_time_to_be_heard() {
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    world.crash(3);
+    world.settle().await;
+    let empty = MemoryStore::new(world.durability());
+    let candidate = world.open_at(3, 3, empty).await.expect("it opens");
+    // The start is cancelled, so the node responds to calls and never begins to serve.
+    let started = tokio::time::timeout(Duration::from_secs(10), candidate.node.start()).await;
+    assert!(started.is_err(), "it waits to be applied");
+    let replace = ChangeRequest { replace: [(id(3), id(3))].into(), ..ChangeRequest::default() };
+    world.change(1, replace).await.expect("it is a candidate");
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(node(&look(&world, 1).await, 3).state, NodeState::Up);
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let view = look(&world, 1).await;
+    assert_eq!(node(&view, 3).state, NodeState::Down);
+    assert!(node(&view, 3).starting);
 }

@@ -177,8 +177,8 @@ struct Swim {
     inbox: mpsc::Receiver<Gossip>,
     announce: Interval,
     event: Option<Event>,
-    /// For each node that SWIM has not heard of, when it appeared in the layout.
-    unheard: Mutex<BTreeMap<NodeId, Instant>>,
+    /// For each node that SWIM has not heard of, when it appeared in the layout. A node with a new disk appears again.
+    unheard: Mutex<BTreeMap<(NodeId, DataIncarnation), Instant>>,
     /// The suspected members: the incarnation that is suspected, and since when.
     suspicions: BTreeMap<(NodeId, DataIncarnation), (Incarnation, Instant)>,
     /// How many nodes the protocol is set up for.
@@ -479,7 +479,8 @@ impl Swim {
     /// Whether a peer that SWIM has not heard of still counts as up. In a large cluster, announcements take turns, so a
     /// peer gets more time unless it refuses connections.
     fn is_awaited(&self, peer: &Peer) -> bool {
-        let since = *self.unheard.lock().entry(peer.id.clone()).or_insert_with(Instant::now);
+        let member = (peer.id.clone(), peer.incarnation);
+        let since = *self.unheard.lock().entry(member).or_insert_with(Instant::now);
         let is_refused = self.transport.is_refused(&peer.address());
         let turns = if is_refused { 0 } else { (self.nodes / ANNOUNCED_AT_ONCE) as u32 };
         since.elapsed() < UNHEARD_GRACE + ANNOUNCE_EVERY * 2 * turns
