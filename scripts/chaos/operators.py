@@ -18,7 +18,7 @@ BY_ITSELF_SECONDS, SETTLE_SECONDS, TELLING_SECONDS = 60, 90, 15
 READING_SECONDS = 3
 
 # The labels of advice that has no condition.
-UNCONDITIONAL = frozenset({"Do", "Decide", "Add it", "The cause is gone", "Try again"})
+UNCONDITIONAL = frozenset({"Do", "Decide", "Add it", "Add them", "The cause is gone", "Try again"})
 
 
 class Operator:

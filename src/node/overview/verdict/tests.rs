@@ -406,6 +406,15 @@ fn transient_situations_have_low_severity() {
 }
 
 #[test]
+fn all_candidates_are_added_in_one_transition() {
+    let facts = Facts { candidates: ids([4, 5, 6]), ..well(3) };
+    let sentence = "All data is safe. node-4, node-5 and node-6 wait to be added.";
+    let view = check(&facts, Severity::Info, "candidate", sentence);
+    let command = "starling cluster apply --join node-4 --join node-5 --join node-6 --yes";
+    assert_eq!(view.advice[0].command.as_deref(), Some(command));
+}
+
+#[test]
 fn a_sick_node_gets_no_finding_about_its_hints_or_its_exact_buckets() {
     let group = GroupFacts {
         bucket: Bucket::new("orders").expect("valid"),

@@ -144,16 +144,23 @@ fn progress(change: &Change) -> String {
 }
 
 pub fn candidate(facts: &Facts) -> Option<Finding> {
-    let id = facts.candidates.first()?;
-    let (names, wait) = (
-        list(&facts.candidates, "and"),
-        if facts.candidates.len() == 1 { "waits" } else { "wait" },
-    );
-    let act = format!("{names} {wait} to be added.");
-    let finding = Finding::new(Severity::Info, "candidate", facts.data(), act);
-    let command = format!("starling cluster apply --join {id} --yes");
-    let finding = finding.because("It holds nothing until then.");
-    Some(finding.advise("Add it", "Its share of the data then moves to it.", Some(command)))
+    let names = list(&facts.candidates, "and");
+    let finding = |act| Finding::new(Severity::Info, "candidate", facts.data(), act);
+    let joins: Vec<String> = facts.candidates.iter().map(|id| format!("--join {id}")).collect();
+    let command = Some(format!("starling cluster apply {} --yes", joins.join(" ")));
+    match facts.candidates.len() {
+        0 => None,
+        1 => Some(
+            finding(format!("{names} waits to be added."))
+                .because("It holds nothing until then.")
+                .advise("Add it", "Its share of the data then moves to it.", command),
+        ),
+        _ => Some(
+            finding(format!("{names} wait to be added."))
+                .because("They hold nothing until then.")
+                .advise("Add them", "In one transition, the data moves only once.", command),
+        ),
+    }
 }
 
 pub fn suspect(facts: &Facts) -> Option<Finding> {
