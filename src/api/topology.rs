@@ -69,13 +69,23 @@ pub struct PlanView {
     pub violations: Vec<String>,
     /// Estimated seconds that it takes, at the configured rate.
     pub eta_seconds: u64,
+    /// Estimated seconds that it takes if busy clients slow it to `streaming.min_bytes_per_second`; null without a minimum.
+    #[serde(default)]
+    pub min_rate_eta_seconds: Option<u64>,
 }
 
 impl PlanView {
     /// A plan that moves nothing.
     pub const fn empty(epoch: u64) -> Self {
         let balance = BalanceView { before: 1.0, after: 1.0 };
-        Self { epoch, moves: Vec::new(), balance, violations: Vec::new(), eta_seconds: 0 }
+        Self {
+            epoch,
+            moves: Vec::new(),
+            balance,
+            violations: Vec::new(),
+            eta_seconds: 0,
+            min_rate_eta_seconds: Some(0),
+        }
     }
 }
 

@@ -185,3 +185,24 @@ async fn a_node_that_reopens_its_store_to_replace_itself_is_not_called_down() {
         assert!(!command.log().contains("--dead"), "{}", command.log());
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plan_shows_its_time_at_the_minimum_rate() {
+    let mut cluster = Cluster::with(1, "streaming.min_bytes_per_second = \"1KiB\"\n").await;
+    cluster.ask(0, Request::put("/v1/kv/b/k", vec![7; 10_000])).await.expect(204);
+    cluster.add_candidate();
+    let node = format!("http://{}", cluster.http(0));
+    let words = ["cluster", "plan", "--join", "node-2", "--node", &node];
+    eventually("node-2 is a candidate", Duration::from_secs(60), || async {
+        process::run(&words).await.status.success()
+    })
+    .await;
+    let text = String::from_utf8(process::run(&words).await.stdout).expect("UTF-8");
+    assert!(text.contains("slow it to streaming.min_bytes_per_second"), "{text}");
+    let plan = process::run(&[&words[..], &["--json"]].concat()).await;
+    let plan: Value = serde_json::from_slice(&plan.stdout).expect("JSON");
+    let moves = plan["moves"].as_array().expect("moves");
+    let bytes: u64 = moves.iter().filter_map(|it| it["bytes_in"].as_u64()).sum();
+    assert!(bytes > 1_024, "{plan}");
+    assert_eq!(plan["min_rate_eta_seconds"], bytes.div_ceil(1_024), "{plan}");
+}

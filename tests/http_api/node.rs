@@ -488,7 +488,14 @@ impl Service for Script {
         let refused = self.refused_change.lock().expect("no panic").take();
         let balance = BalanceView { before: 1.25, after: 1.0 };
         let (moves, violations) = (Vec::new(), vec!["4 nodes vote".into()]);
-        let view = PlanView { epoch: 7, moves, balance, violations, eta_seconds: 9 };
+        let view = PlanView {
+            epoch: 7,
+            moves,
+            balance,
+            violations,
+            eta_seconds: 9,
+            min_rate_eta_seconds: Some(90),
+        };
         Box::pin(std::future::ready(refused.map_or(Ok(view), Err)))
     }
 

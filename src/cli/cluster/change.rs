@@ -20,6 +20,7 @@ use crate::output::tell;
 use crate::table::{Align, Table};
 use starling_admin::client::{self, Client, read, send};
 use starling_admin::errors::WrongUsage;
+use starling_admin::words::span;
 use starling_api::cluster::{
     ClusterView, NodeRole, NodeState, NodeView, PhaseView, TransitionView,
 };
@@ -387,9 +388,15 @@ fn render(plan: &PlanView) -> String {
     let mut page = format!("planned for epoch {}\n\n{}\n", plan.epoch, table.render());
     page += &format!("largest share over ideal: {before:.3} before, {after:.3} after\n");
     page += &format!(
-        "about {} s at the configured rate, estimated from this node's data\n",
-        plan.eta_seconds
+        "about {} at the configured rate, estimated from this node's data\n",
+        span(plan.eta_seconds)
     );
+    if let Some(seconds) = plan.min_rate_eta_seconds {
+        page += &format!(
+            "about {} if busy clients slow it to streaming.min_bytes_per_second\n",
+            span(seconds)
+        );
+    }
     for violation in &plan.violations {
         page += &format!("note: {violation}\n");
     }

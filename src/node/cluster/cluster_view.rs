@@ -50,11 +50,10 @@ impl Topology {
             };
             table.balance(&Vec::from_iter(nodes.iter().filter(counts).map(ClusterNode::member)))
         };
-        let rate = match self.runtime.settings.streaming.max_bytes_per_second {
-            0 => EXPECTED_RATE,
-            rate => rate,
-        };
-        let most = moves.values().map(|entry| entry.bytes_in).max().unwrap_or_default();
+        let moves: Vec<MoveView> = moves.into_values().collect();
+        let streaming = &self.runtime.settings.streaming;
+        let eta_seconds = seconds_at_max_rate(&moves, streaming.max_bytes_per_second);
+        let slowest = seconds_at_min_rate(&moves, streaming.min_bytes_per_second);
         PlanView {
             epoch: state.epoch.get(),
             balance: BalanceView {
@@ -66,8 +65,10 @@ impl Topology {
                 .into_iter()
                 .chain(self.waited_for(layout, &transition.dead))
                 .collect(),
-            moves: moves.into_values().collect(),
-            eta_seconds: most.div_ceil(rate),
+            moves,
+            eta_seconds,
+            // The speed limit also holds if the minimum is above it.
+            min_rate_eta_seconds: slowest.map(|seconds| seconds.max(eta_seconds)),
         }
     }
 
@@ -255,6 +256,22 @@ impl Topology {
     }
 }
 
+fn most_bytes_in(moves: &[MoveView]) -> u64 {
+    moves.iter().map(|entry| entry.bytes_in).max().unwrap_or_default()
+}
+
+fn seconds_at_max_rate(moves: &[MoveView], max_bytes_per_second: u64) -> u64 {
+    let rate = if max_bytes_per_second == 0 { EXPECTED_RATE } else { max_bytes_per_second };
+    most_bytes_in(moves).div_ceil(rate)
+}
+
+/// The receivers share the minimum rate in equal parts. `None` without a minimum.
+fn seconds_at_min_rate(moves: &[MoveView], min_bytes_per_second: u64) -> Option<u64> {
+    let receivers = moves.iter().filter(|entry| entry.vnodes_in > 0).count() as u64;
+    let bytes = most_bytes_in(moves) * receivers;
+    (min_bytes_per_second > 0).then(|| bytes.div_ceil(min_bytes_per_second))
+}
+
 fn places_after(state: &ClusterState) -> Vec<PlaceView> {
     let nodes = state.transition.as_ref().map_or(&state.nodes, |transition| &transition.nodes);
     let place = |node: &ClusterNode| PlaceView {
@@ -386,5 +403,17 @@ mod tests {
         assert_eq!(seconds_to_go(&[&done, &receiver(10, 0)]), None);
         assert_eq!(seconds_to_go(&[&quick, &receiver(0, 0)]), None);
         assert_eq!(seconds_to_go(&[]), None);
+    }
+
+    #[test]
+    fn the_receivers_share_the_minimum_rate() {
+        let of = |name, vnodes_in: u32| MoveView {
+            vnodes_in,
+            bytes_in: u64::from(vnodes_in) * 1_000,
+            ..MoveView::of(NodeId::new(name).expect("valid"))
+        };
+        let moves = [of("a", 0), of("b", 2), of("c", 3)];
+        assert_eq!(seconds_at_min_rate(&moves, 100), Some(60));
+        assert_eq!(seconds_at_min_rate(&moves, 0), None);
     }
 }
