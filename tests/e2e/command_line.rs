@@ -148,6 +148,28 @@ async fn dev_adds_nodes_in_one_transition_and_starts_them_again() {
     dev.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dev_add_fails_with_the_error_of_a_new_node_that_ends() {
+    let mut dev = Dev::start().await;
+    std::fs::create_dir_all(dev.node(4).join("data")).expect("a folder");
+    let node = dev.node(4).canonicalize().expect("it exists");
+    let settings = format!(
+        "id = \"node-4\"\nhttp = \"{}\"\npeer = \"{}\"\ndata_dir = {:?}\naudit.file = {:?}\n",
+        dev.ports[6].address(),
+        dev.ports[7].address(),
+        node.join("data"),
+        node.join("missing/audit.log"),
+    );
+    std::fs::write(node.join("starling.toml"), settings).expect("written");
+    let data_dir = dev.folder.path().join("dev");
+    let add = ["dev", "--add", "1", "--data-dir", data_dir.to_str().expect("UTF-8")];
+    let added = process::run(&add).await;
+    let error = String::from_utf8_lossy(&added.stderr);
+    assert_eq!(added.status.code(), Some(1), "{error}");
+    assert!(error.contains("node-4 ended") && error.contains("audit.file must be"), "{error}");
+    dev.stop().await;
+}
+
 /// Runs a command against node i, and returns its output.
 async fn run(dev: &Dev, i: usize, arguments: &[&str]) -> Output {
     process::run(&[arguments, &["--node", &dev.url(i)]].concat()).await

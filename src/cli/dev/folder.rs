@@ -5,6 +5,7 @@ use std::io::{ErrorKind, Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
+use rustix::process::Pid;
 use serde::{Deserialize, Serialize};
 
 use super::plan::{NodePlan, Plan};
@@ -117,6 +118,11 @@ impl Folder {
 
     pub(super) fn pid(&self, node: &NodePlan) -> PathBuf {
         self.node(node).join("pid")
+    }
+
+    /// The process that has last run a node. `None` before its first start.
+    pub(super) fn process_id(&self, node: &NodePlan) -> Option<Pid> {
+        Pid::from_raw(fs::read_to_string(self.pid(node)).ok()?.trim().parse().ok()?)
     }
 
     pub(super) fn settings(&self, node: &NodePlan) -> PathBuf {
