@@ -114,3 +114,20 @@ async fn the_progress_of_an_import_is_private() {
     shell.fails("starling import mail rows.csv --key id").await;
     assert_eq!(mode(&shell, "rows.csv.imported"), 0o600);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_export_is_written_through_a_link_and_leaves_the_link() {
+    let shell = start().await;
+    // The first link stands in for /dev/stdout, which a faulty export by root would replace.
+    shell.ok("ln -s /dev/fd/1 stdout; ln -s target link").await;
+    shell.ok("starling export users stdout --format csv >redirected").await;
+    shell.ok("starling export users link --format json").await;
+    for (link, file) in [("stdout", "redirected"), ("link", "target")] {
+        assert!(shell.path(link).is_symlink(), "{link}");
+        assert!(
+            fs::read_to_string(shell.path(file)).expect("written").contains("private"),
+            "{file}"
+        );
+        assert_eq!(mode(&shell, file), 0o600, "{file}");
+    }
+}
