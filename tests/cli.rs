@@ -284,7 +284,9 @@ fn keys_are_listed_exported_and_imported_as_they_are() {
     std::fs::write(file, cut).expect("written");
     let told = dev.client(2, &["import", "cut", file]);
     assert_code(&told, 1);
-    assert!(stderr(&told).contains("if the export was cut off"), "{}", stderr(&told));
+    assert!(stderr(&told).contains("the export is cut off"), "{}", stderr(&told));
+    assert_code(&dev.client(3, &["get", "cut", "ada/2"]), 1);
+    assert_code(&dev.client(2, &["import", "cut", file, "--partial"]), 0);
     assert_eq!(stdout(&dev.client(3, &["get", "cut", "ada/2"])), "ada/2");
 
     let table = dev.folder.path().join("table.csv");
@@ -325,7 +327,7 @@ fn an_import_writes_all_of_a_good_file_and_nothing_of_a_bad_one() {
     }
     assert_eq!(stdout(&dev.client(2, &["get", "b", "x"])), "kept");
 
-    // Lines from stdin are checked one by one.
+    // Stdin is checked as a whole too.
     let from_stdin = |arguments: &[&str], input: &[u8]| {
         let mut import = starling(&[&["import"], arguments, &["--node", &dev.url(1)]].concat());
         let import = import.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -337,17 +339,9 @@ fn an_import_writes_all_of_a_good_file_and_nothing_of_a_bad_one() {
     let stopped = from_stdin(&["piped"], lines);
     assert_code(&stopped, 1);
     let told = stderr(&stopped);
-    assert!(told.contains("up to line 2 is imported"), "{told}");
-    assert!(told.contains("the lines from 3 on"), "{told}");
-    let listed = stdout(&dev.client(2, &["list", "piped"]));
-    assert_eq!(listed.lines().count(), 2, "{listed}");
-
-    // All rows of a table are checked before any is written.
-    let rows = from_stdin(&["rows", "--key", "ID"], b"id;name\n1 ;Ada\n1;Alan\n");
-    assert_code(&rows, 0);
-    let told = stderr(&rows);
-    assert!(told.contains("spaces around cells were removed in 1 row, first in line 2"), "{told}");
-    assert!(told.contains("1 entry was replaced by a later one"), "{told}");
+    assert!(told.contains("line 3"), "{told}");
+    assert_eq!(stdout(&dev.client(2, &["list", "piped"])), "");
+    assert_code(&from_stdin(&["rows", "--key", "ID"], b"id;name\n1;Alan\n"), 0);
     let row = dev.client(2, &["get", "rows", "1"]);
     assert_eq!(stdout(&row), r#"{"id":"1","name":"Alan"}"#);
 
@@ -356,7 +350,10 @@ fn an_import_writes_all_of_a_good_file_and_nothing_of_a_bad_one() {
     let near = (0..400).map(|number| line(number / 20, number));
     let far = (400..1_600).map(|number| line(20 + number % 60, number));
     write(near.chain(far).collect::<String>().as_bytes());
-    assert_code(&dev.client(1, &["import", "order", file, "--jobs", "32"]), 0);
+    assert_code(
+        &dev.client(1, &["import", "order", file, "--jobs", "32", "--duplicates", "last"]),
+        0,
+    );
     let exported = dev.client(2, &["export", "order", "--consistency", "all"]);
     let mut last = stdout(&exported)
         .lines()

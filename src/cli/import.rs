@@ -12,13 +12,15 @@ use crate::output::{self, tell};
 use starling_admin::client::quoted_key;
 use starling_admin::words::counted;
 use starling_import::{
-    About, ColumnTypes, DecimalMark, Escape, ImportOptions, Imported, Replacing, WrittenBatch,
+    About, ColumnTypes, DecimalMark, Duplicates, Escape, ImportOptions, Imported, Pad, Replacing,
+    Spaces, WrittenBatch, check_doubt,
 };
 use starling_types::{Bucket, Level};
 
 /// Writes the keys of a file into a bucket: an export of Starling (in any format), Consul or etcd, or with `--key` a table
 /// (CSV, Excel) or JSON objects, also of MongoDB and DynamoDB. Files may be compressed. Existing values of these keys
-/// are replaced. An import that was interrupted continues when it is started again.
+/// are replaced. If the file can't be stored as it is written, nothing is stored, and the error names the option that
+/// settles it. An import that was interrupted continues when it is started again.
 #[derive(Args, Debug)]
 pub(super) struct ImportArgs {
     /// The bucket
@@ -29,6 +31,19 @@ pub(super) struct ImportArgs {
     /// Repeat the flag to join several columns into one key, with slashes. `--key ''` selects a first column without a name
     #[arg(long, value_name = "NAME")]
     key: Vec<String>,
+    /// Give the numbers in this part of the key N digits, so that they sort: 7 and 7.0 become 007. With N = 0, 7.0
+    /// becomes 7. Can be repeated
+    #[arg(long, value_name = "FIELD=N", requires = "key", value_parser = pad)]
+    pad: Vec<Pad>,
+    /// Accept numbers in keys that would sort wrongly (1, 10, 2), or that end in .0
+    #[arg(long, requires = "key")]
+    keys_as_written: bool,
+    /// The column or field that says when a value expires: seconds since 1970, or a time such as 2027-01-01T00:00:00Z
+    #[arg(long, value_name = "FIELD", requires = "key")]
+    expires: Option<String>,
+    /// The entry to store if different ones have the same key
+    #[arg(long, value_name = "WHICH")]
+    duplicates: Option<DuplicatesArg>,
     /// A column of a table to store as numbers instead of text. Empty cells become null. Repeat the flag for more columns
     #[arg(long, value_name = "COLUMN", requires = "key")]
     number: Vec<String>,
@@ -38,17 +53,26 @@ pub(super) struct ImportArgs {
     /// Whether numbers are written as 1,234.5 or as 1.234,5. Needed only if the cells don't show it
     #[arg(long, value_name = "MARK", requires = "number")]
     decimal_mark: Option<DecimalMarkArg>,
+    /// Allow numbers to lose their currencies, and the cell formats of workbooks other than .xlsx
+    #[arg(long, requires = "key")]
+    plain_numbers: bool,
+    /// Whether spaces around cells are stored. Needed only if a key or a column's name has such spaces
+    #[arg(long, value_name = "HOW", requires = "key")]
+    spaces: Option<SpacesArg>,
     /// The sheet of a workbook. Needed only if several sheets have the column
     #[arg(long, value_name = "NAME", requires = "key")]
     sheet: Option<String>,
-    /// How many rows at the end of a table are not data, not counting empty rows. Without it, totals and notes are
-    /// recognised and left out; 0 imports all rows
+    /// How many rows at the end of a table are not data, not counting empty rows. Needed only if the last rows may be
+    /// totals or notes; 0 imports all rows
     #[arg(long, value_name = "N", requires = "key")]
     skip_footer: Option<usize>,
-    /// The encoding of a file that is not UTF-8, such as windows-1250, shift_jis or macintosh
+    /// Accept a file that may be cut off: an export without its last line, or rows with fewer cells than the header
+    #[arg(long)]
+    partial: bool,
+    /// The encoding of a file that is not UTF-8 and has no byte order mark, such as windows-1252, shift_jis or utf-16le
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static Encoding>,
-    /// How a CSV file writes a quote within a cell. Needed only if the file can be read in both ways
+    /// How a CSV file writes quotes and backslashes. Needed only if the file can be read in several ways
     #[arg(long, value_name = "HOW", requires = "key")]
     escape: Option<EscapeArg>,
     /// Begin with the first key, even if a part was imported already
@@ -78,12 +102,28 @@ enum DecimalMarkArg {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum EscapeArg {
-    /// As two quotes. A backslash is an ordinary character
+    /// Standard CSV: a quote is doubled, and a backslash is an ordinary character
     None,
-    /// As \", and a backslash as \\, like DSBulk
+    /// DSBulk: \" and \\, within quotes only
     Backslash,
-    /// As \", a line break as \\n, and a backslash as \\\\, like cqlsh
+    /// cqlsh, if the file shows which Python ran it
     Cqlsh,
+    /// cqlsh under Python 3.10 or later: a line break is \\n, and a backslash \\\\
+    CqlshNew,
+    /// cqlsh under Python 3.9 or older: a line break is \n, and a backslash \\
+    CqlshOld,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum DuplicatesArg {
+    First,
+    Last,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum SpacesArg {
+    Keep,
+    Trim,
 }
 
 impl ImportArgs {
@@ -99,6 +139,7 @@ impl ImportArgs {
         let types = ColumnTypes {
             numbers: &self.number,
             booleans: &self.boolean,
+            has_plain_numbers: self.plain_numbers,
             decimal_mark: self.decimal_mark.map(|mark| match mark {
                 DecimalMarkArg::Point => DecimalMark::Point,
                 DecimalMarkArg::Comma => DecimalMark::Comma,
@@ -106,20 +147,43 @@ impl ImportArgs {
         };
         About {
             keys: &self.key,
+            pads: &self.pad,
+            has_keys_as_written: self.keys_as_written,
+            expires: self.expires.as_deref(),
             types,
             sheet: self.sheet.as_deref(),
             encoding: self.encoding,
-            escape: self.escape.map(|escape| match escape {
-                EscapeArg::None => Escape::None,
-                EscapeArg::Backslash => Escape::Backslash,
-                EscapeArg::Cqlsh => Escape::Cqlsh,
+            escapes: match self.escape {
+                None => &[],
+                Some(EscapeArg::None) => &[Escape::None],
+                Some(EscapeArg::Backslash) => &[Escape::Backslash],
+                Some(EscapeArg::Cqlsh) => &[Escape::CqlshNew, Escape::CqlshOld],
+                Some(EscapeArg::CqlshNew) => &[Escape::CqlshNew],
+                Some(EscapeArg::CqlshOld) => &[Escape::CqlshOld],
+            },
+            footer_rows: self.skip_footer,
+            spaces: self.spaces.map(|spaces| match spaces {
+                SpacesArg::Keep => Spaces::Keep,
+                SpacesArg::Trim => Spaces::Trim,
             }),
+            duplicates: self.duplicates.map(|kept| match kept {
+                DuplicatesArg::First => Duplicates::First,
+                DuplicatesArg::Last => Duplicates::Last,
+            }),
+            is_partial: self.partial,
         }
     }
 }
 
 fn at_once() -> clap::builder::RangedI64ValueParser<u16> {
     clap::value_parser!(u16).range(1..=1_024)
+}
+
+fn pad(text: &str) -> Result<Pad, &'static str> {
+    let form = "write a field of the key and up to 255 digits, such as seq=6";
+    let (field, digits) = text.rsplit_once('=').ok_or(form)?;
+    let digits: u8 = digits.parse().map_err(|_| form)?;
+    Ok(Pad { field: field.to_owned(), digits: digits.into() })
 }
 
 /// Parses any encoding name that browsers accept.
@@ -137,7 +201,6 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
         bucket: args.bucket.clone(),
         path: args.file.as_deref().filter(|path| *path != Path::new("-")),
         about: args.about(),
-        footer_rows: args.skip_footer,
         replacing: args.replacing(),
         is_fresh: args.fresh,
         jobs: args.jobs,
@@ -152,7 +215,7 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     let imported = starling_import::import(&args.node.client()?, options, written).await?;
     listed?;
     tell!("starling: {}", sum_up(&imported, args.replacing()));
-    imported.check().map(|()| Outcome::Done)
+    check_doubt(imported.in_doubt).map(|()| Outcome::Done)
 }
 
 fn list_left_alone(batch: &WrittenBatch) -> std::io::Result<()> {
@@ -166,10 +229,10 @@ fn list_left_alone(batch: &WrittenBatch) -> std::io::Result<()> {
 
 /// Summarizes how many entries this run has imported.
 fn sum_up(counts: &Imported, replacing: Replacing) -> String {
-    let &Imported { expired, left_alone: older, .. } = counts;
+    let &Imported { expired, repeats, left_alone: older, .. } = counts;
     let count = counts.entries - counts.in_doubt;
     let before = counts.earlier.min(count);
-    let imported = counted(count - before - expired - older, "entry", "entries");
+    let imported = counted(count - before - expired - repeats - older, "entry", "entries");
     let mut text = format!("imported {imported}");
     if before > 0 {
         text += &format!(", in addition to {before} from an earlier run");
@@ -177,6 +240,9 @@ fn sum_up(counts: &Imported, replacing: Replacing) -> String {
     if expired > 0 {
         let were = if expired == 1 { "was" } else { "were" };
         text += &format!("; {expired} had expired and {were} left out");
+    }
+    if repeats > 0 {
+        text += &format!("; left out {}", counted(repeats, "duplicate", "duplicates"));
     }
     match replacing {
         _ if older == 0 => {}

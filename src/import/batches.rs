@@ -27,6 +27,8 @@ pub(super) struct Batch {
     pub(super) entries: u64,
     /// How many of them have expired.
     pub(super) expired: u64,
+    /// How many of them give way to another entry of their key.
+    pub(super) repeats: u64,
     /// The position of the last entry in the file.
     pub(super) last: Option<Place>,
     /// About how many bytes its request has.
@@ -147,6 +149,10 @@ impl Batches {
         if self.read <= self.done {
             return Ok(());
         }
+        if found.is_repeat {
+            batch.repeats += 1;
+            return Ok(());
+        }
         let key = found.entry.name()?;
         let writes = Write::all_of(found, self.read, self.clock.now())?;
         if writes.is_empty() {
@@ -180,7 +186,7 @@ mod tests {
                 ..Entry::default()
             };
             let place = Place::Line(line);
-            let found = FoundEntry { entry, place, sent_bytes: *sent_bytes, is_trimmed: false };
+            let found = FoundEntry::new(entry, place, *sent_bytes);
             sender.send(Ok(found)).await.expect("there is room");
         }
         drop(sender);

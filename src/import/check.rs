@@ -73,6 +73,12 @@ impl Limits {
         Self { has_wrong_clock: true, ..self }
     }
 
+    /// Whether all values of a checked entry have expired.
+    pub(super) fn has_expired(&self, entry: &Entry) -> bool {
+        let mut values = entry.all_versions().iter().filter(|it| it.has_value()).peekable();
+        values.peek().is_some() && values.all(|it| matches!(it.left_ms(self.now), Ok(Some(0))))
+    }
+
     pub fn check(&self, entry: &Entry) -> anyhow::Result<()> {
         entry.check()?;
         if self.needs_dates {

@@ -23,7 +23,7 @@ pub struct Destination {
     pub level: Option<Level>,
     /// How many batches are sent at once.
     pub jobs: u16,
-    /// A batch waits until it is full. That would hold back the entries of a slow pipe.
+    /// A batch waits until it is full.
     pub fills_batches: bool,
     pub replacing: Replacing,
     pub limits: Limits,
@@ -38,6 +38,8 @@ pub struct WrittenBatch {
     pub entries: u64,
     /// How many of the entries had expired.
     pub expired: u64,
+    /// How many gave way to another entry of their key.
+    pub(super) repeats: u64,
     /// How many entries were skipped in favour of the bucket's existing values.
     pub left_alone: u64,
     /// The keys among those that stay deleted.
@@ -89,7 +91,7 @@ impl Destination {
         let (this, writer) = (&self, &writer);
         let writes = batches.map(|batch| async move {
             let mut batch = batch.map_err(before_batch)?;
-            let Batch { entries, expired, last, memory_bytes, .. } = batch;
+            let Batch { entries, expired, repeats, last, memory_bytes, .. } = batch;
             if this.limits.is_lww {
                 batch.writes.values_mut().for_each(Write::keep_newest_value);
             }
@@ -107,6 +109,7 @@ impl Destination {
             Ok(WrittenBatch {
                 entries,
                 expired,
+                repeats,
                 left_alone: left_out.count + left_alone.len() as u64,
                 differing: [left_out.differing, left_alone].concat(),
                 deleted: left_out.deleted,

@@ -3,11 +3,7 @@
 use anyhow::{anyhow, bail};
 use encoding_rs::Encoding;
 
-use super::text::unmarked_utf_16;
 use crate::csv_export;
-
-/// How many bytes are looked at.
-pub(super) const LOOKED_AT_BYTES: u64 = 4 << 10;
 
 const ZIP: &[u8] = b"PK\x03\x04";
 /// Workbooks of Excel 97 to 2003, and those with a password.
@@ -75,7 +71,7 @@ pub(super) enum TextForm {
 impl Form {
     /// # Errors
     /// The format is unsupported. The error names it, with a remedy.
-    pub(super) fn of(first: &[u8]) -> anyhow::Result<Self> {
+    pub(super) fn of(first: &[u8], encoding: Option<&Encoding>) -> anyhow::Result<Self> {
         if first.is_empty() {
             bail!("the file is empty");
         }
@@ -86,8 +82,10 @@ impl Form {
             return Ok(Self::Text);
         }
         refuse_others(first)?;
-        if is_binary(first) {
-            bail!("the file is not text: export it as CSV or JSON");
+        if encoding.is_none() && is_binary(first) {
+            bail!(
+                "the file is not text: export it as CSV or JSON. If it is UTF-16, add --encoding utf-16le"
+            );
         }
         Ok(Self::Text)
     }
@@ -121,9 +119,7 @@ fn is_csv_export(first: &[u8]) -> bool {
 /// Whether the data has many control bytes. A few are allowed, because some programs pad text with zeros.
 fn is_binary(first: &[u8]) -> bool {
     let is_odd = |byte: &&u8| **byte < b' ' && !byte.is_ascii_whitespace();
-    unmarked_utf_16(first).is_none()
-        && Encoding::for_bom(first).is_none()
-        && 10 * first.iter().filter(is_odd).count() > first.len()
+    Encoding::for_bom(first).is_none() && 10 * first.iter().filter(is_odd).count() > first.len()
 }
 
 fn refuse_others(first: &[u8]) -> anyhow::Result<()> {
@@ -147,13 +143,13 @@ mod tests {
             ("[id],name\n1,a", TextForm::Table),
             ("id", TextForm::Table),
         ] {
-            assert_eq!(Form::of(text.as_bytes()).expect(text), Form::Text);
+            assert_eq!(Form::of(text.as_bytes(), None).expect(text), Form::Text);
             assert_eq!(TextForm::of(text.as_bytes()).expect(text), form, "{text}");
         }
         let utf_16: Vec<u8> = "id".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(Form::of(&utf_16).expect("UTF-16"), Form::Text);
-        assert_eq!(Form::of(b"id,name\n1,Ada\0\n").expect("a table"), Form::Text);
-        assert_eq!(Form::of(b"PK\x03\x04...").expect("a workbook"), Form::Workbook);
+        assert_eq!(Form::of(&utf_16, Some(encoding_rs::UTF_16LE)).expect("UTF-16"), Form::Text);
+        assert_eq!(Form::of(b"id,name\n1,Ada\0\n", None).expect("a table"), Form::Text);
+        assert_eq!(Form::of(b"PK\x03\x04...", None).expect("a workbook"), Form::Workbook);
     }
 
     #[test]
@@ -161,7 +157,10 @@ mod tests {
         let tar = [&[b'a'; 257][..], b"ustar\0"].concat();
         for (first, why) in [
             (&b""[..], "the file is empty"),
-            (b"a\0\x01", "the file is not text: export it as CSV or JSON"),
+            (
+                b"a\0\x01",
+                "the file is not text: export it as CSV or JSON. If it is UTF-16, add --encoding utf-16le",
+            ),
             (b"BZh91AY", "the file is compressed with bzip2: unpack it first"),
             (&tar, "the file is a tar archive: unpack it first"),
             (
@@ -169,7 +168,7 @@ mod tests {
                 "the file is a BSON file of mongodump: export the collection with mongoexport",
             ),
         ] {
-            assert_eq!(Form::of(first).expect_err(why).to_string(), why);
+            assert_eq!(Form::of(first, None).expect_err(why).to_string(), why);
         }
         for (first, why) in [
             (&b" \n"[..], "the file is empty"),

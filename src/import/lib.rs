@@ -7,17 +7,21 @@ mod check;
 mod cluster;
 pub mod csv_export;
 mod destination;
+mod duplicates;
 mod form;
 pub mod formulas;
 mod json;
+mod key_numbers;
+mod keying;
 mod newer;
+mod options;
 mod place;
 mod present;
 mod progress;
 mod reading;
 mod source;
+mod survey;
 mod table;
-mod tally;
 mod text;
 mod write;
 mod writer;
@@ -33,15 +37,20 @@ pub use self::check::Limits;
 pub use self::cluster::Cluster;
 use self::destination::Stopped;
 pub use self::destination::{Destination, WrittenBatch};
+pub use self::duplicates::Duplicates;
+use self::key_numbers::KeyOrder;
+pub use self::keying::Pad;
+pub use self::options::About;
 use self::place::Place;
 pub use self::present::Replacing;
 use self::progress::{Progress, Target};
-pub use self::reading::{About, FoundEntry};
-use self::reading::{FileReading, Opened};
+pub use self::reading::FoundEntry;
+use self::reading::Opened;
+use self::survey::Survey;
 pub use self::table::backslashes::Escape;
+pub use self::table::layout::Spaces;
 pub use self::table::numbers::DecimalMark;
 pub use self::table::typed::ColumnTypes;
-use self::tally::Tally;
 pub use self::yielding::Yielding;
 use starling_admin::buckets::last_drop;
 use starling_admin::client::Client;
@@ -59,8 +68,6 @@ pub struct ImportOptions<'a> {
     /// `None` for stdin.
     pub path: Option<&'a Path>,
     pub about: About<'a>,
-    /// How many rows at the end of a table are not data.
-    pub footer_rows: Option<usize>,
     pub replacing: Replacing,
     /// Ignores the progress of an interrupted import.
     pub is_fresh: bool,
@@ -76,17 +83,10 @@ pub struct Imported {
     /// An earlier run has written them.
     pub earlier: u64,
     pub expired: u64,
+    /// Another entry of their key was stored instead.
+    pub repeats: u64,
     pub left_alone: u64,
     pub in_doubt: u64,
-    tally: Tally,
-}
-
-impl Imported {
-    /// Fails if keys may be missing, or may have been written beside another value.
-    pub fn check(&self) -> anyhow::Result<()> {
-        self.tally.check_end()?;
-        check_doubt(self.in_doubt)
-    }
 }
 
 /// Imports a file. `written` gets each batch, in order.
@@ -96,19 +96,22 @@ pub async fn import(
     mut written: impl FnMut(&WrittenBatch),
 ) -> anyhow::Result<Imported> {
     let ImportOptions { bucket, path, about, replacing, jobs, level, .. } = options;
-    let opened = Opened::open(path, about, options.footer_rows, &client.progress)?;
+    let opened = Opened::open(path, &about, &client.progress)?;
     let Cluster { cluster_id, limits, clock, keeps_dates } = Cluster::fetch(client).await?;
     let drop_before = last_drop(client, &bucket).await?;
     let target =
         Target { cluster: &cluster_id, bucket: &bucket, last_drop: drop_before, replacing, about };
     let limits =
         limits.needing_dates(replacing == Replacing::Older).of_bucket(client, &bucket).await?;
-    let total = opened.check(&limits)?;
+    let group_by = client.bucket_view(&bucket).await?.group_by;
+    let order = KeyOrder { is_exact: limits.is_exact, group_by };
+    let survey = Survey::of(&opened, &about, &limits, &order)?;
+    let total = survey.entries as u64;
     before_bulk_writes(client, &bucket, replacing != Replacing::Everything).await?;
     let mut progress = resume(client, path, target, options.is_fresh).await?;
     let done = progress.done();
-    let FileReading { found, tally } = opened.read(limits)?;
-    let meter = client.progress.meter(Work::Entries(total));
+    let found = opened.read(survey, limits)?;
+    let meter = client.progress.meter(Work::Entries(Some(total)));
     let began = Instant::now();
     let mut counts = Imported { earlier: done, ..Imported::default() };
     let mut last_written = None;
@@ -126,6 +129,7 @@ pub async fn import(
     let writing = destination.write_all(found, done, |batch| {
         counts.entries += batch.entries;
         counts.expired += batch.expired;
+        counts.repeats += batch.repeats;
         counts.left_alone += batch.left_alone;
         counts.in_doubt += batch.in_doubt;
         last_written = batch.last;
@@ -136,7 +140,7 @@ pub async fn import(
     });
     if let Err(stopped) = writing.await {
         progress.keep(counts.entries);
-        let is_kept = path.is_some() && total.is_some();
+        let is_kept = path.is_some_and(Path::is_file);
         client.progress.note(&stopped.explain(last_written, is_kept));
         return Err(stopped.error);
     }
@@ -145,10 +149,6 @@ pub async fn import(
         last_drop(client, &bucket).await? <= drop_before,
         "{bucket} was dropped during the import, so keys and properties may be missing; import again"
     );
-    counts.tally = tally.await.unwrap_or_default();
-    for warning in counts.tally.warnings() {
-        client.progress.note(&warning);
-    }
     Ok(counts)
 }
 
@@ -177,8 +177,8 @@ async fn resume(
     is_fresh: bool,
 ) -> anyhow::Result<Progress> {
     let progress = Progress::of(path, target, is_fresh);
-    if let Some(flags) = progress.other_types() {
-        let flags = if flags.is_empty() { "no --number or --boolean" } else { flags };
+    if let Some(flags) = progress.other_flags() {
+        let flags = if flags.is_empty() { "no options for reading it" } else { flags };
         bail!(WrongUsage(format!(
             "the interrupted import of this file had {flags}: use the same options to continue, or --fresh to import \
              all rows again"
@@ -200,10 +200,10 @@ impl Stopped {
             let part = if self.is_within_batch { "perhaps a part" } else { "nothing" };
             return format!("{part} of the file was imported");
         };
-        let next = match last {
-            _ if is_kept => "start the same command again to continue".into(),
-            Place::Line(line) => format!("to continue, import the lines from {} on", line + 1),
-            _ => "to continue, import the whole input again".into(),
+        let next = if is_kept {
+            "start the same command again to continue"
+        } else {
+            "to continue, import the whole input again"
         };
         format!("everything up to {last} is imported, and {after} after it; {next}")
     }

@@ -8,9 +8,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::options::About;
 use super::present::Replacing;
-use super::reading::{About, KEY_SEPARATOR};
-use super::table::backslashes::Escape;
 use starling_admin::private;
 use starling_types::Bucket;
 
@@ -20,28 +19,13 @@ const KEEP_EVERY: Duration = Duration::from_secs(1);
 /// The contents of the progress file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct KeptProgress {
-    /// The cluster's id; empty: it was not known.
-    #[serde(default)]
     cluster: String,
     bucket: Bucket,
-    #[serde(default)]
     last_drop: u64,
-    #[serde(default)]
     keeps_newer: bool,
-    #[serde(default)]
     only_missing: bool,
     /// The options with which the file was read.
-    #[serde(default)]
-    key: Option<String>,
-    #[serde(default)]
-    sheet: Option<String>,
-    #[serde(default)]
-    encoding: Option<String>,
-    #[serde(default)]
-    escape: Option<Escape>,
-    /// The flags for the types of columns.
-    #[serde(default)]
-    types: String,
+    flags: String,
     /// The input's size and modification time. If they have changed, the import starts over.
     bytes: u64,
     modified_ms: u128,
@@ -75,30 +59,25 @@ pub(super) struct Target<'a> {
 /// An import's progress. Nothing is saved for stdin.
 pub(super) struct Progress {
     file: Option<(PathBuf, KeptProgress)>,
-    other_types: Option<String>,
+    other_flags: Option<String>,
     kept_at: Instant,
 }
 
 impl Progress {
     /// Loads the progress of an earlier import of this file to the same target.
     pub(super) fn of(path: Option<&Path>, target: Target<'_>, is_fresh: bool) -> Self {
-        let mut other_types = None;
+        let mut other_flags = None;
         let file = path.and_then(|path| {
             let about = path.metadata().ok()?;
             let modified = about.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
             let (bytes, modified_ms) = (about.len(), modified.as_millis());
-            let About { keys, types, sheet, encoding, escape } = target.about;
             let fresh = KeptProgress {
                 cluster: target.cluster.to_owned(),
                 bucket: target.bucket.clone(),
                 last_drop: target.last_drop,
                 keeps_newer: target.replacing == Replacing::Older,
                 only_missing: target.replacing == Replacing::NothingButListing,
-                key: (!keys.is_empty()).then(|| keys.join(KEY_SEPARATOR)),
-                sheet: sheet.map(str::to_owned),
-                encoding: encoding.map(|encoding| encoding.name().to_owned()),
-                escape,
-                types: types.flags(),
+                flags: target.about.flags(),
                 bytes,
                 modified_ms,
                 done: 0,
@@ -111,20 +90,20 @@ impl Progress {
             let found = fs::read(&beside).ok().filter(|_| goes_on);
             let found = found.and_then(|kept| serde_json::from_slice::<KeptProgress>(&kept).ok());
             let mut same = found.filter(|kept| {
-                KeptProgress { done: 0, types: types.flags(), ..kept.clone() } == fresh
+                KeptProgress { done: 0, flags: fresh.flags.clone(), ..kept.clone() } == fresh
             });
-            other_types = same
-                .take_if(|kept| kept.types != fresh.types)
+            other_flags = same
+                .take_if(|kept| kept.flags != fresh.flags)
                 .filter(|kept| kept.done > 0)
-                .map(|kept| kept.types);
+                .map(|kept| kept.flags);
             Some((beside.into(), same.unwrap_or(fresh)))
         });
-        Self { file, other_types, kept_at: Instant::now() }
+        Self { file, other_flags, kept_at: Instant::now() }
     }
 
-    /// The flags of an earlier import that could be continued, except that it gave columns other types.
-    pub(super) fn other_types(&self) -> Option<&str> {
-        self.other_types.as_deref()
+    /// The flags of an earlier import that could be continued, except that it read the file differently.
+    pub(super) fn other_flags(&self) -> Option<&str> {
+        self.other_flags.as_deref()
     }
 
     /// How many entries need not be written again.

@@ -1,12 +1,12 @@
 //! The input of an import: a file or stdin, decompressed if necessary.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Cursor, Read, stdin};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, stdin};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use flate2::read::MultiGzDecoder;
 
 /// The first bytes of compressed files.
@@ -25,21 +25,31 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Opens a regular file. Returns `None` for anything else: a pipe can be read only once.
-    pub(super) fn open(path: &Path) -> anyhow::Result<Option<Self>> {
-        if path.exists() && !path.is_file() {
-            return Ok(None);
-        }
+    /// Opens a file, or stdin if there is no path. A pipe is copied, because it can be read only once.
+    pub(super) fn open(path: Option<&Path>) -> anyhow::Result<Self> {
+        let Some(path) = path else { return Self::copy_of(stdin()) };
+        ensure!(
+            !path.is_dir(),
+            "{} is a folder: name a file. For DynamoDB's export, join the files: cat data/*.json.gz | starling import \
+             BUCKET --key FIELD",
+            path.display()
+        );
         let file = File::open(path).with_context(|| format!("can't open {}", path.display()))?;
-        Ok(Some(Self { file: Arc::new(file) }))
+        if path.is_file() { Ok(Self { file: Arc::new(file) }) } else { Self::copy_of(file) }
     }
 
     /// Copies an input to a temporary file, which has no name and disappears with the process.
-    pub(super) fn copy_of(mut input: Input) -> anyhow::Result<Self> {
-        let mut file = tempfile::tempfile()
-            .context("can't create a temporary file; set TMPDIR to a writable folder")?;
-        io::copy(&mut input, &mut file).context("can't copy stdin to a temporary file")?;
+    pub(super) fn copy_of(mut input: impl Read) -> anyhow::Result<Self> {
+        let failed =
+            "can't copy the input to a temporary file; set TMPDIR to a folder with free space";
+        let mut file = tempfile::tempfile().context(failed)?;
+        io::copy(&mut input, &mut file).context(failed)?;
         Ok(Self { file: Arc::new(file) })
+    }
+
+    /// Whether the file has no bytes, not even those of a compression.
+    pub(super) fn is_empty(&self) -> io::Result<bool> {
+        Ok(self.file.metadata()?.len() == 0)
     }
 
     /// Reads the file from its start.
@@ -48,19 +58,20 @@ impl Source {
     }
 }
 
-/// Opens a pipe, or stdin if there is no path.
-pub(super) fn stream(path: Option<&Path>) -> anyhow::Result<Input> {
-    let Some(path) = path else { return unpack(stdin()) };
-    unpack(File::open(path).with_context(|| format!("can't open {}", path.display()))?)
+/// Reads the first bytes of an input, which tell its format.
+pub(super) fn first_bytes(input: Input) -> anyhow::Result<Vec<u8>> {
+    let mut first = Vec::new();
+    input.take(4 << 10).read_to_end(&mut first).map_err(unreadable)?;
+    Ok(first)
 }
 
-/// Reads the first bytes of an input. Returns them with an input that still has all of them.
-pub(super) fn peek(input: Input, most_bytes: u64) -> anyhow::Result<(Vec<u8>, Input)> {
-    let mut first = Vec::new();
-    let mut head = input.take(most_bytes);
-    head.read_to_end(&mut first).context("can't read the file")?;
-    let rest = head.into_inner();
-    Ok((first.clone(), Box::new(Cursor::new(first).chain(rest))))
+pub(super) fn unreadable(error: io::Error) -> anyhow::Error {
+    let is_cut = error.kind() == ErrorKind::UnexpectedEof;
+    anyhow::Error::new(error).context(if is_cut {
+        "the file is cut off"
+    } else {
+        "can't read the file"
+    })
 }
 
 /// Reads a file at its own offset. Cloned file handles share one offset, so they can't read independently.
@@ -78,11 +89,10 @@ impl Read for FromStart {
 }
 
 fn unpack(input: impl Read + Send + 'static) -> anyhow::Result<Input> {
-    let input = Box::new(BufReader::with_capacity(BUFFER_BYTES, input));
-    let (first, input) = peek(input, ZSTD.len() as u64)?;
-    let unpacked: Box<dyn Read + Send> = match &*first {
+    let mut input = Box::new(BufReader::with_capacity(BUFFER_BYTES, input));
+    let unpacked: Box<dyn Read + Send> = match input.fill_buf().map_err(unreadable)? {
         first if first.starts_with(&GZIP) => Box::new(MultiGzDecoder::new(input)),
-        first if first == ZSTD => Box::new(zstd::Decoder::with_buffer(input)?),
+        first if first.starts_with(&ZSTD) => Box::new(zstd::Decoder::with_buffer(input)?),
         _ => return Ok(input),
     };
     Ok(Box::new(BufReader::with_capacity(BUFFER_BYTES, unpacked)))
@@ -90,7 +100,7 @@ fn unpack(input: impl Read + Send + 'static) -> anyhow::Result<Input> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
+    use std::io::{Cursor, Write as _};
 
     use flate2::Compression;
     use flate2::write::GzEncoder;
@@ -146,7 +156,7 @@ mod tests {
 
     #[test]
     fn a_file_can_be_read_several_times_at_once() {
-        let source = Source::copy_of(Box::new(&b"some text"[..])).expect("copied");
+        let source = Source::copy_of(&b"some text"[..]).expect("copied");
         let mut inputs = [source.read().expect("opened"), source.read().expect("opened")];
         for input in &mut inputs {
             let mut text = String::new();

@@ -1,5 +1,7 @@
 //! `import` of tables as people save them, and `export --format csv` for spreadsheets.
 
+mod doubts;
+
 use std::collections::BTreeMap;
 use std::fs;
 
@@ -88,20 +90,16 @@ impl Imported {
 const BY_ID: &[&str] = &["--key", "id"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unnamed_first_column_is_left_out_only_if_it_numbers_the_rows() {
+async fn an_unnamed_first_column_is_stored() {
     let mut node = Importer::start().await;
     for table in [
-        ",id,name\n0,7,Ada\n1,8,Bo\n",
+        ",id,name\n1,7,Ada\n2,8,Bo\n",
         "\"\",\"id\",\"name\"\n\"1\",7,\"Ada\"\n\"2\",8,\"Bo\"\n",
         "\"\";\"id\";\"name\"\n\"1\";7;\"Ada\"\n\"2\";8;\"Bo\"\n",
     ] {
         let imported = node.import(0, table, BY_ID).await;
-        assert_eq!(imported.row("8"), &json!({"id": "8", "name": "Bo"}), "{table}");
-        imported.assert_says("only numbers the rows: it is left out");
+        assert_eq!(imported.row("8"), &json!({"": "2", "id": "8", "name": "Bo"}), "{table}");
     }
-    let filtered = node.import(0, ",id\n0,7\n5,8\n", BY_ID).await;
-    assert_eq!(filtered.row("7"), &json!({"": "0", "id": "7"}));
-    filtered.assert_says("it is stored in the field \"\"");
     let named = node.import(0, ",mpg\nValiant,18.1\n", &["--key", ""]).await;
     assert_eq!(named.row("Valiant"), &json!({"": "Valiant", "mpg": "18.1"}));
     assert_eq!(node.import(0, ",mpg\n0,18.1\n", &["--key", ""]).await.keys(), "0");
@@ -119,87 +117,40 @@ async fn an_unnamed_first_column_is_left_out_only_if_it_numbers_the_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn totals_and_notes_below_a_table_are_left_out_with_a_warning() {
-    let mut node = Importer::start().await;
-    let (ids, names) = ("id,name,n\n1,Ada,1.5\n2,Bo,2\n", "id,city,n\nAda,Rome,1.5\nBo,Oslo,2\n");
-    for (table, footer) in [
-        (ids, "Total,,3.5"),
-        (ids, "Summe:,,\n\n* estimated\nSource: the shop"),
-        (ids, ",Total,3.5"),
-        (ids, ",,3.5"),
-        (ids, "(2 rows)"),
-        (ids, "Exported on 2026-12-19,,"),
-        (ids, "\nExported by,Ada"),
-        (names, "Grand total,,$3.50"),
-        ("id;n\nAda;1.000,5\nBo;2\n", "Gesamt;1.002,5"),
-        (names, ",,\nAll amounts in euros,,"),
-    ] {
-        let imported = node.import(0, format!("{table}{footer}\n"), BY_ID).await;
-        assert_eq!(imported.entries.len(), 2, "{footer}: {imported:?}");
-        imported.assert_says("the table ends above line");
-    }
-    let long: String = (0..50).map(|row| format!("{row},k{row},1\n")).collect();
-    let long = node.import(0, format!(",id,n\n{long}Total,,50\n"), BY_ID).await;
-    assert_eq!((long.entries.len(), long.row("k49")), (50, &json!({"id": "k49", "n": "1"})));
-    long.assert_says("line 52 (\"Total, 50\"): left out 1 row");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn last_rows_that_may_be_data_are_kept_and_skip_footer_decides() {
-    let mut node = Importer::start().await;
-    for (table, warns) in [
-        ("id,n\n1,5\n2,6\n3,\n", false),
-        ("id,n\n1,5\n2,6\n\n3,7\n", false),
-        ("id,a,b\n1,5,5\n2,6,6\n\n3,7,\n", false),
-        ("id,n\n1,5\nTotal,5\n3,6\n", false),
-        ("id\nAda\nBo\nMary Ann\n", false),
-        ("id,n\nShell,5\nEni,6\nTotal Energies,11\n", false),
-        ("id,n\nhits,5\nmisses,6\ntotal,11\n", true),
-        ("id,kind\n1,\n2,\n3,Total\n", true),
-        ("id,n\nAda,5\nBo,6\nMary Ann,\n", true),
-    ] {
-        let imported = node.import(0, table, BY_ID).await;
-        assert_eq!(imported.entries.len(), 3, "{table}");
-        assert_eq!(imported.stderr.contains("--skip-footer 1"), warns, "{imported:?}");
-    }
-    let skipping = |rows| ["--key", "id", "--skip-footer", rows];
-    let total = "id,n\n1,5\n2,6\n\nTotal,11\n";
-    assert_eq!(node.import(0, total, &skipping("0")).await.keys(), "1|2|Total");
-    assert_eq!(node.import(0, total, &skipping("2")).await.keys(), "1");
-    node.import(2, total, &skipping("4")).await.assert_says("has only 3 rows");
-    node.import(2, "{\"id\":1}", &skipping("1")).await.assert_says("is for tables");
-    let keyless = "id,name\n1,Ada\n,Bo\n";
-    node.import(1, keyless, BY_ID).await.assert_says("line 3: it has no key. If the table ends");
-    assert_eq!(node.import(0, keyless, &skipping("1")).await.keys(), "1");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cell_formats_keep_codes_whole_and_leave_amounts_as_numbers() {
     let mut node = Importer::start().await;
-    let orders = node.import(0, include_bytes!("../fixtures/orders.xlsx"), BY_ID).await;
+    let orders = node
+        .import(
+            0,
+            include_bytes!("../fixtures/orders.xlsx"),
+            &["--key", "id", "--skip-footer", "1"],
+        )
+        .await;
     assert_eq!(orders.keys(), "0007|12345");
-    let first = json!({"id": "0007", "zip": "00501", "invoice": "INV-12", "price": "1234.5", "share": "0.25", "count": "1200"});
-    let second = json!({"id": "12345", "zip": "10115", "invoice": "INV-13", "price": "12", "share": "0.125", "count": "3"});
+    let first = json!({"": "0", "id": "0007", "zip": "00501", "invoice": "INV-12", "price": "1234.5", "share": "0.25", "count": "1200"});
+    let second = json!({"": "1", "id": "12345", "zip": "10115", "invoice": "INV-13", "price": "12", "share": "0.125", "count": "3"});
     assert_eq!((orders.row("0007"), orders.row("12345")), (&first, &second));
-    orders.assert_says("\"zip\" is stored as its cell format shows it: \"00501\" for 501 in row 3");
-    orders.assert_says("\"share\" is stored as plain numbers, without the cell format 0%");
-    assert!(!orders.stderr.contains("\"count\""), "{}", orders.stderr);
-
-    let other = node.import(0, include_bytes!("../fixtures/pandas.ods"), BY_ID).await;
-    assert_eq!(other.row("7"), &json!({"id": "7", "zip": "501"}));
-    other.assert_says("cell formats are read only from .xlsx files");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn named_columns_are_stored_as_numbers_or_booleans() {
     let mut node = Importer::start().await;
-    let typed = ["--key", "id", "--number", "N", "--number", "price", "--boolean", "open"];
+    let typed = [
+        "--key",
+        "id",
+        "--number",
+        "N",
+        "--number",
+        "price",
+        "--boolean",
+        "open",
+        "--plain-numbers",
+    ];
     for table in [
-        "id,n,price,open\n1,\"1,200\",$9.50,TRUE\n2,123456789012345678901,,no\nTotal,,9.50,\n",
+        "id,n,price,open\n1,\"1,200\",$9.50,TRUE\n2,123456789012345678901,,no\n",
         "id;n;price;open\r\n1;1.200;9,50 €;WAHR\r\n2;123456789012345678901; ;0\r\n",
     ] {
         let imported = node.import(0, table, &typed).await;
-        imported.assert_says("\"price\" is stored as plain numbers");
         for (key, json) in [
             ("1", r#"{"id":"1","n":1200,"open":true,"price":9.50}"#),
             ("2", r#"{"id":"2","n":123456789012345678901,"open":false,"price":null}"#),
@@ -209,7 +160,11 @@ async fn named_columns_are_stored_as_numbers_or_booleans() {
     }
     let workbook = include_bytes!("../fixtures/people.xlsx");
     let people = node
-        .import(0, workbook, &["--key", "id", "--number", "balance", "--boolean", "active"])
+        .import(
+            0,
+            workbook,
+            &["--key", "id", "--number", "balance", "--boolean", "active", "--spaces", "trim"],
+        )
         .await;
     assert_eq!(
         (&people.row("1")["Balance"], &people.row("1")["Active"]),
@@ -229,7 +184,7 @@ async fn a_cell_of_another_type_stops_the_import_before_its_first_write() {
         (1, "id;n\n1;5\n2;1.234\n", "--number n", "can be 1.234 or 1234"),
         (1, "id,n\n1,5\n2,\"1,234\"\n", "--number n", "can be 1234 or 1.234"),
         (1, "id;n\n1;5,5\n2;1.5\n", "--number n", "with a decimal comma"),
-        (1, "id,n\n1,$5\n2,€5\n", "--number n", "another cell has $"),
+        (1, "id,n\n1,$5\n2,€5\n", "--number n --plain-numbers", "another cell has $"),
         (1, "id,n\n1,yes\n2,maybe\n", "--boolean n", "is not a boolean"),
         (2, "id,n\n1,5\n", "--number m", r#"no column "m"; there are id, n"#),
         (2, "id,n\n1,1\n", "--number n --boolean N", "both"),
@@ -243,18 +198,21 @@ async fn a_cell_of_another_type_stops_the_import_before_its_first_write() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_import_does_not_continue_with_other_types() {
+async fn an_import_does_not_continue_with_options_that_store_something_else() {
     let node = Importer::start().await;
     node.ends(0, &["bucket", "set", "b", "--exact", "true"]).await;
     node.ends(0, &["index", "create", "b", "i", "/n", "--unique"]).await;
     // The last row is a duplicate, which interrupts the import. It never fits into the first batch.
-    let rows: String = (0..=1_000).map(|row| format!("{row},{}\n", row % 1_000)).collect();
+    let rows: String = (0..=1_000).map(|row| format!("{row:04},{}\n", row % 1_000)).collect();
     let path = node.cluster.folder().join("table.csv");
     fs::write(&path, format!("id,n\n{rows}")).expect("written");
     let import = ["import", "b", path.to_str().expect("UTF-8"), "--key", "id", "--jobs", "1"];
     for (code, flags, text) in [
         (1, &["--number", "n"][..], "not-unique"),
-        (2, &[], "had --number n:"),
+        (2, &[], "had --key id --number n:"),
+        (2, &["--number", "n", "--pad", "id=6"], "had --key id"),
+        (2, &["--number", "n", "--skip-footer", "1"], "had --key id"),
+        (2, &["--number", "n", "--duplicates", "first"], "had --key id"),
         (1, &["--number", "n"], "continuing after"),
         (1, &["--fresh"], "not-unique"),
     ] {
@@ -374,21 +332,6 @@ async fn a_csv_export_is_imported_with_the_same_values() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_table_that_can_be_read_in_two_ways_gets_a_warning_that_names_the_option() {
-    let mut node = Importer::start().await;
-    let table = "id,note\n1,plain\n2,27\\\" screen\n";
-    let guessed = node.import(0, table, BY_ID).await;
-    guessed.assert_says("line 3 has \\\"");
-    guessed.assert_says("--escape backslash");
-    assert_eq!(guessed.row("2")["note"], "27\\\" screen");
-    for (escape, note) in [("backslash", "27\" screen"), ("none", "27\\\" screen")] {
-        let named = node.import(0, table, &["--key", "id", "--escape", escape]).await;
-        assert_eq!(named.row("2")["note"], note);
-        assert!(!named.stderr.contains("--escape"), "{}", named.stderr);
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_json_of_etcdctl_is_imported_under_its_decoded_keys() {
     let mut node = Importer::start().await;
     let keys = [
@@ -409,16 +352,4 @@ async fn the_json_of_etcdctl_is_imported_under_its_decoded_keys() {
     let page = response(&keys[..1]).replace(r#""count":1"#, r#""count":3"#);
     node.import(1, &page, &[]).await.assert_says("lacks 2 keys");
     assert_eq!(node.import(0, page + &response(&keys), &[]).await.keys(), "/web/port|_w");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_line_breaks_and_backslashes_of_cqlsh_come_back() {
-    let mut node = Importer::start().await;
-    let plain = concat!("id,v\n", r"1,a\\nb\\x01", "\n", r"2,C:\\\\new", "\n");
-    for table in [plain.to_owned(), format!("{plain}{}\n", r#"3,"a, \"b\"""#)] {
-        node.import(0, &table, BY_ID).await.assert_says("--escape cqlsh");
-        let named = node.import(0, &table, &["--key", "id", "--escape", "cqlsh"]).await;
-        assert_eq!(named.row("1")["v"], "a\nb\u{1}");
-        assert_eq!(named.row("2")["v"], r"C:\new");
-    }
 }

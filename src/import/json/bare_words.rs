@@ -23,6 +23,7 @@ pub(super) fn describe(line: &[u8], error: &serde_json::Error) -> String {
     let column = error.column();
     match explain(line, column.saturating_sub(1)) {
         Some(why) => format!("column {column}: {why}"),
+        None if error.is_eof() => "the object does not end: the file may be cut off".into(),
         None => {
             let why = error.to_string().replace(" at line 1 column ", " at column ");
             format!("it is not a JSON object: {why}")

@@ -5,24 +5,27 @@ use serde_json::value::RawValue;
 
 use super::fields::Fields;
 use super::{bare_words, plain};
-use crate::reading::KEY_SEPARATOR;
+use crate::keying::Keying;
+use crate::place::Place;
+use crate::reading::FoundEntry;
 use crate::short;
-use starling_admin::dump::Entry;
 use starling_admin::errors::WrongUsage;
 
 /// The entry of an object.
-pub(super) fn entry(text: &[u8], keys: &[String]) -> anyhow::Result<Entry> {
+pub(super) fn entry(text: &[u8], keying: &Keying, place: Place) -> anyhow::Result<FoundEntry> {
     let object: &RawValue = serde_json::from_slice(text)
         .map_err(|error| anyhow::anyhow!(bare_words::describe(text, &error)))?;
     let json = plain::json(object)?;
     let fields: Fields<'_> = serde_json::from_str(&json).context("it is not a JSON object")?;
-    let parts: Vec<String> =
-        keys.iter().map(|key| part_of_key(&fields, key)).collect::<anyhow::Result<_>>()?;
-    Ok(Entry { key: Some(parts.join(KEY_SEPARATOR)), json: Some(json), ..Entry::default() })
+    let parts =
+        keying.fields.iter().map(|key| text_of(&fields, key)).collect::<anyhow::Result<_>>()?;
+    let is_set = |name: &&str| fields.get(name).is_some_and(|value| value.get() != "null");
+    let expiry = keying.expires.as_deref().filter(is_set).map(|name| text_of(&fields, name));
+    keying.entry(parts, &expiry.transpose()?.unwrap_or_default(), json, place)
 }
 
-/// The part of the key that one field contributes.
-fn part_of_key(fields: &Fields<'_>, key: &str) -> anyhow::Result<String> {
+/// The text of a field that is a string or a number.
+fn text_of(fields: &Fields<'_>, key: &str) -> anyhow::Result<String> {
     let Some(value) = fields.get(key) else { return Err(without_key(fields, key).into()) };
     Ok(match value.get().as_bytes() {
         [b'"', ..] => serde_json::from_str(value.get())?,
@@ -48,7 +51,10 @@ mod tests {
 
     fn read(text: &str, key: &str) -> Result<(String, String), String> {
         let keys: Vec<String> = key.split('+').map(str::to_owned).collect();
-        let entry = entry(text.as_bytes(), &keys).map_err(|error| error.to_string())?;
+        let keying =
+            Keying::of(&crate::About { keys: &keys, ..Default::default() }).expect("valid");
+        let entry =
+            entry(text.as_bytes(), &keying, Place::Line(1)).map_err(|it| it.to_string())?.entry;
         Ok((entry.key.unwrap_or_default(), entry.json.unwrap_or_default()))
     }
 

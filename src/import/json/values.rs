@@ -170,7 +170,9 @@ impl Values {
     /// Describes a parse error in a value that begins at `line`. The parser's line numbers are relative to that line.
     fn explain(&mut self, line: u64, error: &serde_json::Error) -> anyhow::Error {
         if error.is_eof() {
-            return anyhow!("line {line}: the value that begins here does not end");
+            return anyhow!(
+                "line {line}: the value that begins here does not end: the file may be cut off"
+            );
         }
         let message = self.input.bare_word().unwrap_or_else(|| error.to_string());
         let why = message.split(" at line ").next().unwrap_or(&message);
@@ -234,7 +236,10 @@ mod tests {
             ("[{\"a\":1}]\n{\"b\":2}", "line 2: there is data after the array"),
             ("[{\"a\":1},\n]", "line 2: a comma follows the last object of the array"),
             ("{\"a\":1}\nid,name\n", "line 2: a JSON object has to begin here"),
-            ("{\n\"a\":\n", "line 1: the value that begins here does not end"),
+            (
+                "{\n\"a\":\n",
+                "line 1: the value that begins here does not end: the file may be cut off",
+            ),
             ("{\n\"a\": b}\n", "line 2: expected value"),
         ] {
             assert_eq!(read(text), Err(why.into()), "{text}");

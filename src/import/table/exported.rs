@@ -12,8 +12,9 @@ pub(super) fn is_header(row: &Row) -> bool {
     row.cells.iter().eq(csv_export::HEADER.split(','))
 }
 
-/// The entries of all rows below the header. Adjacent rows with the same key are siblings.
-pub(super) fn entries(rows: Rows) -> Entries {
+/// The entries of all rows below the header. Adjacent rows with the same key are siblings. `is_whole` says that the last
+/// row has its line break.
+pub(super) fn entries(rows: Rows, is_whole: bool) -> Entries {
     let is_filled = |row: &Row| row.cells.iter().any(|cell| !cell.is_empty());
     let rows = rows.skip(1).filter(move |row| row.as_ref().map_or(true, is_filled));
     let mut values = rows.map(|row| value_of(&row?)).peekable();
@@ -27,16 +28,15 @@ pub(super) fn entries(rows: Rows) -> Entries {
             found
         }))
     });
-    // Append the end-of-export entry, which CSV exports lack. Otherwise the import would report the file as truncated.
+    // CSV exports lack the line that ends other exports.
     let entry = Entry { next: Some(None), ..Entry::default() };
-    let end = FoundEntry { entry, place: Place::Line(1), sent_bytes: 0, is_trimmed: false };
-    Box::new(keys.chain([Ok(end)]))
+    Box::new(keys.chain(is_whole.then(|| Ok(FoundEntry::new(entry, Place::Line(1), 0)))))
 }
 
 fn value_of(row: &Row) -> anyhow::Result<FoundEntry> {
     let entry = csv_export::entry(&row.cells).with_context(|| row.place.to_string())?;
     let sent_bytes = serde_json::to_vec(&entry)?.len();
-    Ok(FoundEntry { entry, place: row.place, sent_bytes, is_trimmed: false })
+    Ok(FoundEntry::new(entry, row.place, sent_bytes))
 }
 
 fn is_same_key(one: &FoundEntry, other: &FoundEntry) -> bool {

@@ -1,24 +1,19 @@
-//! Recognises totals and notes below a table, by comparing them with the rows above.
+//! Recognises rows that may be totals or notes below a table, by comparing them with the rows above.
 
-use super::{Header, Row, line_of};
+use std::collections::VecDeque;
+
+use anyhow::bail;
+
+use super::{Header, MAX_SEARCHED, Row, Rows, line_of, short};
 
 /// The labels of a row of totals, in lower case and with letters only.
 const TOTALS: &str = "total totals grandtotal subtotal sum average mean count summe gesamt gesamtsumme insgesamt \
                       ergebnis gesamtergebnis somme totalgénéral totalgeneral totalgeral totale totaal totalt summa \
                       suma soma razem celkem toplam итого всего 合計 合计 总计 総計 합계";
 
-/// Whether a row is data or part of a footer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum FooterVerdict {
-    Data,
-    Doubtful,
-    Footer,
-}
-
 /// The properties that the rows of a table have in common.
 #[derive(Debug)]
-pub(super) struct Profile<'a> {
-    header: &'a Header,
+struct Profile {
     columns: Vec<ColumnProfile>,
     rows: usize,
     fewest_filled: usize,
@@ -29,18 +24,42 @@ pub(super) struct Profile<'a> {
 
 #[derive(Clone, Debug, Default)]
 struct ColumnProfile {
-    has_empty_cell: bool,
     has_marked_cell: bool,
     /// Some cell has words, as opposed to a number, a code such as `A17`, or an email address.
     has_words: bool,
-    /// The column's sum, parsed with a decimal point and with a decimal comma.
-    sums: [f64; 2],
 }
 
-impl<'a> Profile<'a> {
-    pub(super) fn new(header: &'a Header) -> Self {
+/// Fails if the last of the `rows` below the header may be a footer. Only the user can tell.
+pub(super) fn refuse(header: &Header, rows: Rows) -> anyhow::Result<()> {
+    let mut profile = Profile::new(header);
+    let mut last = VecDeque::new();
+    for row in rows {
+        last.push_back(row?);
+        if last.len() > MAX_SEARCHED {
+            last.pop_front().inspect(|row| profile.add(row));
+        }
+    }
+    while let Some(row) = last.pop_front() {
+        let follows_gap = !profile.has_empty_rows && line_of(row.place) > profile.next_line;
+        let is_footer = profile.is_note(&row, follows_gap) || has_total_label(&row);
+        let ends_table = || last.iter().all(|it| profile.is_note(it, true) || has_total_label(it));
+        if begins_with_total(&row, header) || (is_footer && ends_table()) {
+            bail!(
+                "{} ({:?}) may be a total or a note. --skip-footer {} ends the table above it, and --skip-footer 0 \
+                 imports all rows",
+                row.place,
+                short(&row.names()),
+                last.len() + 1
+            );
+        }
+        profile.add(&row);
+    }
+    Ok(())
+}
+
+impl Profile {
+    fn new(header: &Header) -> Self {
         Self {
-            header,
             columns: vec![ColumnProfile::default(); header.row.cells.len()],
             rows: 0,
             fewest_filled: usize::MAX,
@@ -50,68 +69,27 @@ impl<'a> Profile<'a> {
     }
 
     /// Adds the next row that is not empty.
-    pub(super) fn add(&mut self, row: &Row) {
+    fn add(&mut self, row: &Row) {
         self.has_empty_rows |= self.rows > 0 && line_of(row.place) > self.next_line;
         self.next_line = row.next_line();
         self.rows += 1;
         self.fewest_filled = self.fewest_filled.min(row.filled());
         for (at, column) in self.columns.iter_mut().enumerate() {
-            let cell = row.cell(at);
-            column.has_empty_cell |= cell.is_empty();
-            column.has_marked_cell = column.has_marked_cell || is_marked(cell);
-            column.has_words = column.has_words || is_words(cell);
-            for (sum, number) in column.sums.iter_mut().zip(numbers(cell)) {
-                *sum += number.unwrap_or_default();
-            }
+            column.has_marked_cell = column.has_marked_cell || is_marked(row.cell(at));
+            column.has_words = column.has_words || is_words(row.cell(at));
         }
     }
 
-    /// Judges whether the rows in `rest` form a footer, by comparing them with the rows added so far. If any row in
-    /// `rest` looks like data, the verdict is `Data`.
-    pub(super) fn judge<'r>(&self, rest: impl Iterator<Item = &'r Row>) -> FooterVerdict {
-        if self.rows == 0 {
-            return FooterVerdict::Data;
-        }
-        let verdicts = rest.enumerate().map(|(at, row)| {
-            let follows_gap = !self.has_empty_rows && line_of(row.place) > self.next_line;
-            self.as_totals(row).max(self.as_note(row, follows_gap || at > 0))
-        });
-        verdicts.min().unwrap_or(FooterVerdict::Data)
-    }
-
-    /// Judges whether a row holds totals. A label alone proves nothing: `total` may be an ordinary key.
-    fn as_totals(&self, row: &Row) -> FooterVerdict {
-        let cells = || (0..self.columns.len()).map(|at| (at, row.cell(at)));
-        let mut texts = cells().filter(|(_, cell)| cell.contains(char::is_alphabetic));
-        let (label, has_more_texts) = (texts.next(), texts.any(|(_, cell)| !has_digit(cell)));
-        let has_sum = self.rows > 1 && cells().any(|(at, cell)| self.columns[at].has_sum(cell));
-        let has_no_key = !self.has_key(row);
-        match label {
-            None if has_no_key && has_sum => FooterVerdict::Footer,
-            Some((at, label)) if is_total(label) && !has_more_texts => {
-                let has_gap =
-                    cells().any(|(at, cell)| cell.is_empty() && !self.columns[at].has_empty_cell);
-                // A lower-case `total` in a fully filled row may be an ordinary key, next to keys such as `hits` and
-                // `misses`.
-                let is_like_key = label.bytes().all(|it| it.is_ascii_lowercase()) && !has_gap;
-                let is_sure =
-                    has_no_key || !self.columns[at].has_words || (has_sum && !is_like_key);
-                if is_sure { self.verdict_by(row, at) } else { FooterVerdict::Doubtful }
-            }
-            _ => FooterVerdict::Data,
-        }
-    }
-
-    /// Judges whether a row is a footnote. Requires three of the indicators below, because each one also occurs in real
-    /// data.
-    fn as_note(&self, row: &Row, is_apart: bool) -> FooterVerdict {
+    /// Requires two of the indicators below, because each one also occurs in real data.
+    fn is_note(&self, row: &Row, is_apart: bool) -> bool {
         let first = (0..self.columns.len()).find(|at| !row.cell(*at).is_empty());
-        let Some(at) = first else { return FooterVerdict::Data };
-        let (cell, column) = (row.cell(at), &self.columns[at]);
+        let Some(at) = first.filter(|_| self.rows > 0) else { return false };
+        let cell = row.cell(at);
+        let column = &self.columns[at];
         let is_phrase = cell.contains(' ') || !cell.contains(char::is_alphanumeric);
         if row.filled() > 1 && !is_phrase && !is_marked(cell) && has_digit(cell) {
             // It begins with a number or a code.
-            return FooterVerdict::Data;
+            return false;
         }
         let signs = [
             is_apart,
@@ -120,32 +98,23 @@ impl<'a> Profile<'a> {
             is_marked(cell) && !column.has_marked_cell,
             is_words(cell) && !column.has_words,
         ];
-        match signs.into_iter().filter(|is_there| *is_there).count() {
-            0 | 1 => FooterVerdict::Data,
-            2 => FooterVerdict::Doubtful,
-            _ => self.verdict_by(row, at),
-        }
-    }
-
-    /// Judges a row whose cell in `column` looks like a totals label or a footnote. If the row has a key in another
-    /// column, it may still be data.
-    fn verdict_by(&self, row: &Row, column: usize) -> FooterVerdict {
-        let has_other_key = self.has_key(row) && !self.header.keys_at.contains(&column);
-        if has_other_key { FooterVerdict::Doubtful } else { FooterVerdict::Footer }
-    }
-
-    fn has_key(&self, row: &Row) -> bool {
-        self.header.keys_at.iter().all(|at| !row.cell(*at).is_empty())
+        signs.into_iter().filter(|is_there| *is_there).count() >= 2
     }
 }
 
-impl ColumnProfile {
-    fn has_sum(&self, cell: &str) -> bool {
-        let is_near = |(number, sum): (Option<f64>, f64)| {
-            number.is_some_and(|number| (number - sum).abs() < 1e-6 * sum.abs())
-        };
-        numbers(cell).into_iter().zip(self.sums).any(is_near)
-    }
+/// Whether the row's first cell or its key begins with the label of a total, as `Total sales` does.
+fn begins_with_total(row: &Row, header: &Header) -> bool {
+    let first = row.cells.iter().map(str::trim).find(|cell| !cell.is_empty());
+    let mut labels = header.keys_at.iter().map(|at| row.cell(*at)).chain(first);
+    // Keys such as `count-7` and `sum@example.org` are no labels.
+    let is_label = |text: &str| !has_digit(text) && is_total(text);
+    labels.any(|label| is_label(label) || label.split(' ').next().is_some_and(is_label))
+}
+
+/// Whether the row's only words are the label of a total.
+fn has_total_label(row: &Row) -> bool {
+    let mut words = row.cells.iter().filter(|cell| is_words(cell));
+    words.next().is_some_and(is_total) && words.next().is_none()
 }
 
 fn is_total(label: &str) -> bool {
@@ -169,15 +138,4 @@ fn is_words(cell: &str) -> bool {
 
 fn has_digit(cell: &str) -> bool {
     cell.contains(|it: char| it.is_ascii_digit())
-}
-
-/// Parses an amount twice: once assuming a decimal point, and once assuming a decimal comma.
-fn numbers(cell: &str) -> [Option<f64>; 2] {
-    if cell.is_empty() || cell.contains(char::is_alphabetic) {
-        return [None; 2];
-    }
-    ['.', ','].map(|mark| {
-        let kept = cell.chars().filter(|it| it.is_ascii_digit() || *it == '-' || *it == mark);
-        kept.map(|it| if it == mark { '.' } else { it }).collect::<String>().parse().ok()
-    })
 }

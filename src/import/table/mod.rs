@@ -3,10 +3,10 @@
 pub(super) mod backslashes;
 mod exported;
 mod footer;
-mod layout;
+pub(super) mod layout;
 pub(super) mod numbers;
+mod records;
 pub(super) mod separated;
-mod separated_cells;
 pub(super) mod typed;
 pub(super) mod workbook;
 
@@ -28,6 +28,8 @@ const MAX_SEARCHED: usize = 20;
 struct Row {
     place: Place,
     cells: StringRecord,
+    /// False for the last row of a text without a final line break.
+    is_ended: bool,
 }
 
 impl Row {
@@ -103,6 +105,18 @@ impl Header {
             ensure!(!names[at + 1..].contains(name), "two columns have the name {name:?}");
         }
         Ok(())
+    }
+
+    /// Finds a column like a key column: by its exact name, or otherwise in any letter case.
+    fn position(&self, name: &str) -> Result<usize, WrongUsage> {
+        let names = || self.row.cells.iter().map(str::trim);
+        let exact = match name {
+            "" => self.row.unnamed_first(),
+            _ => names().position(|it| it == name),
+        };
+        exact
+            .or_else(|| names().position(|it| !it.is_empty() && is_similar(it, name)))
+            .ok_or_else(|| without_column(std::slice::from_ref(&self.row), &[name.to_owned()]))
     }
 
     /// Filters the file's rows to the non-empty ones below the header.

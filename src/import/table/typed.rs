@@ -1,15 +1,14 @@
 //! The columns that are stored as numbers or booleans.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::numbers::{Amount, DecimalMark};
-use super::{Header, Rows, is_similar, short, without_column};
+use super::{Header, Rows, short, trim};
 use starling_admin::errors::WrongUsage;
-use starling_types::shell;
 
 /// The words for booleans, in lower case. Spreadsheets save them in the language of their user.
 const TRUE: &str =
@@ -22,16 +21,8 @@ pub struct ColumnTypes<'a> {
     pub numbers: &'a [String],
     pub booleans: &'a [String],
     pub decimal_mark: Option<DecimalMark>,
-}
-
-impl ColumnTypes<'_> {
-    /// The options as flags, in a fixed order. Empty if there are none.
-    pub(crate) fn flags(self) -> String {
-        let numbers = self.numbers.iter().map(|name| format!("--number {}", shell::quote(name)));
-        let booleans = self.booleans.iter().map(|name| format!("--boolean {}", shell::quote(name)));
-        let mark = self.decimal_mark.map(|mark| format!("--decimal-mark {mark:?}").to_lowercase());
-        Vec::from_iter(BTreeSet::from_iter(numbers.chain(booleans).chain(mark))).join(" ")
-    }
+    /// Allows numbers to lose their currencies and cell formats.
+    pub has_plain_numbers: bool,
 }
 
 /// The kind of file, which says how likely decimal commas are.
@@ -76,22 +67,22 @@ impl TypedColumns {
     /// Finds the named columns, and reads the `data` rows for their decimal marks and units.
     ///
     /// # Errors
-    /// A column is missing, or has two types.
+    /// A column is missing, has two types, or would lose its currency.
     pub(super) fn of(
         header: &Header,
-        (types, kind): (ColumnTypes<'_>, TableKind),
+        types: ColumnTypes<'_>,
+        kind: TableKind,
         data: Rows,
-        notes: &mut Vec<String>,
     ) -> anyhow::Result<Self> {
         let mut numbers = BTreeMap::new();
         for name in types.numbers {
             let prefers_point = kind != TableKind::WithOtherSeparator;
             let column = NumberColumn { mark: types.decimal_mark, unit: None, prefers_point };
-            numbers.insert(position(header, name)?, column);
+            numbers.insert(header.position(name)?, column);
         }
         let mut columns = BTreeMap::new();
         for name in types.booleans {
-            let at = position(header, name)?;
+            let at = header.position(name)?;
             let why = format!("the column {name:?} is named by both --number and --boolean");
             ensure!(!numbers.contains_key(&at), WrongUsage(why));
             columns.insert(at, Column::Boolean);
@@ -112,26 +103,28 @@ impl TypedColumns {
         for (at, mut column) in numbers {
             column.mark = column.mark.or(common);
             let name = header.row.cell(at);
-            notes.extend(column.unit.map(|unit| match unit {
-                '%' => format!("the column {name:?} is stored as fractions: 0.25 for 25%"),
-                _ => format!("the column {name:?} is stored as plain numbers, without {unit}"),
-            }));
+            if let Some(unit) = column.unit.filter(|unit| *unit != '%' && !types.has_plain_numbers)
+            {
+                bail!(
+                    "the column {name:?} would lose its {unit} as a number; --plain-numbers allows that"
+                );
+            }
             columns.insert(at, Column::Number(column));
         }
         Ok(Self(columns))
     }
 
-    /// Converts a trimmed cell.
+    /// Converts a cell. Spaces around a number or a boolean mean nothing.
     ///
     /// # Errors
     /// The cell does not have its column's type.
     pub(super) fn value<'a>(&self, at: usize, cell: &'a str) -> anyhow::Result<FieldValue<'a>> {
         Ok(match self.0.get(&at) {
             None => FieldValue::Text(cell),
-            Some(_) if cell.is_empty() => FieldValue::Null,
-            Some(Column::Boolean) => FieldValue::Boolean(boolean(cell)?),
+            Some(_) if trim(cell).is_empty() => FieldValue::Null,
+            Some(Column::Boolean) => FieldValue::Boolean(boolean(trim(cell))?),
             Some(Column::Number(column)) => {
-                FieldValue::Number(RawValue::from_string(column.json(cell)?)?)
+                FieldValue::Number(RawValue::from_string(column.json(trim(cell))?)?)
             }
         })
     }
@@ -191,16 +184,4 @@ fn boolean(cell: &str) -> anyhow::Result<bool> {
         short(cell)
     );
     Ok(is_true)
-}
-
-/// Finds a column like a key column: by its exact name, or otherwise in any letter case.
-fn position(header: &Header, name: &str) -> Result<usize, WrongUsage> {
-    let names = || header.row.cells.iter().map(str::trim);
-    let exact = match name {
-        "" => header.row.unnamed_first(),
-        _ => names().position(|it| it == name),
-    };
-    exact
-        .or_else(|| names().position(|it| !it.is_empty() && is_similar(it, name)))
-        .ok_or_else(|| without_column(std::slice::from_ref(&header.row), &[name.to_owned()]))
 }

@@ -12,13 +12,13 @@ use calamine::{
     Data, ExcelDateTime, Range, Reader, SheetVisible, Sheets, open_workbook_auto_from_rs,
 };
 
-use self::formatted::Formatted;
 use super::layout::Layout;
-use super::typed::{ColumnTypes, TableKind};
+use super::typed::TableKind;
 use super::{Header, Row, Rows, first_of, line_of, without_column};
+use crate::About;
 use crate::place::Place;
 use crate::reading::Entries;
-use crate::source::Source;
+use crate::source::{Source, unreadable};
 use starling_admin::errors::WrongUsage;
 
 /// Excel shows and saves this many digits. Further digits in the file are rounding errors.
@@ -42,26 +42,16 @@ impl Sheet {
     ///
     /// # Errors
     /// No sheet has the key columns, or several do.
-    pub(crate) fn open(
-        source: &Source,
-        name: Option<&str>,
-        keys: &[String],
-        types: ColumnTypes<'_>,
-        footer_rows: Option<usize>,
-    ) -> anyhow::Result<Self> {
-        if types.decimal_mark.is_some() {
-            bail!(WrongUsage(
-                "--decimal-mark is for text files, and the file is a workbook".into()
-            ));
-        }
+    pub(crate) fn open(source: &Source, about: &About<'_>) -> anyhow::Result<Self> {
+        let About { keys, types, .. } = *about;
         let mut bytes = Vec::new();
-        source.read()?.read_to_end(&mut bytes).context("can't read the file")?;
+        source.read()?.read_to_end(&mut bytes).map_err(unreadable)?;
         let mut workbook =
             open_workbook_auto_from_rs(Cursor::new(Bytes::from(bytes))).map_err(|_| {
-                anyhow!("the file can't be read as a workbook: remove its password, or save the sheet as CSV")
+                anyhow!("the file can't be read as a workbook, and may be cut off. If it has a password, remove that, or save the sheet as CSV")
             })?;
         let (mut found, mut others, mut first_rows) = (Vec::new(), Vec::new(), Vec::new());
-        for name in names(&workbook, name)? {
+        for name in names(&workbook, about.sheet)? {
             let cells = workbook.worksheet_range(&name);
             let cells =
                 Arc::new(cells.with_context(|| format!("the sheet {name:?} can't be read"))?);
@@ -84,15 +74,16 @@ impl Sheet {
         }
         let (name, mut cells, header) =
             found.pop().ok_or_else(|| without_column(&first_rows, keys))?;
-        let mut layout = Layout::of(header, rows(&cells), footer_rows)?;
-        let Formatted { codes, notes } = read_formats(&mut workbook, &name, &cells, &layout)?;
-        for (position, code) in codes {
+        let mut layout = Layout::of(header, || Ok(rows(&cells)), about)?;
+        for (position, code) in
+            read_codes(&mut workbook, &name, &cells, &layout, types.has_plain_numbers)?
+        {
             Arc::make_mut(&mut cells).set_value(position, Data::String(code));
         }
         layout.set_types(types, TableKind::Workbook, rows(&cells))?;
         let choice = (!others.is_empty())
             .then(|| format!("importing the sheet {name:?}; no other has such a column"));
-        let notes = choice.into_iter().chain(layout.notes().to_vec()).chain(notes).collect();
+        let notes = choice.into_iter().chain(layout.header.note()).collect();
         Ok(Self { cells, layout: Arc::new(layout), notes })
     }
 
@@ -101,20 +92,26 @@ impl Sheet {
     }
 }
 
-fn read_formats(
+fn read_codes(
     workbook: &mut Sheets<Cursor<Bytes>>,
     name: &str,
     cells: &Arc<Range<Data>>,
     layout: &Layout,
-) -> anyhow::Result<Formatted> {
+    has_plain_numbers: bool,
+) -> anyhow::Result<formatted::Codes> {
     let data = layout.data(rows(cells)).map(|row| Ok(u32::try_from(line_of(row?.place) - 1)?));
     let data = data.collect::<anyhow::Result<Vec<_>>>()?;
     let numbers = formatted::numbers(cells, &data, layout);
-    let Sheets::Xlsx(workbook) = workbook else { return Ok(Formatted::unknown(numbers)) };
+    let Sheets::Xlsx(workbook) = workbook else {
+        if !has_plain_numbers {
+            formatted::refuse_possible_codes(numbers)?;
+        }
+        return Ok(Vec::new());
+    };
     let styles = workbook.worksheet_style(name);
     let styles =
         styles.with_context(|| format!("the formats of the sheet {name:?} can't be read"))?;
-    Ok(Formatted::of(numbers, &styles))
+    formatted::codes(numbers, &styles, has_plain_numbers)
 }
 
 /// The sheets to look at.
@@ -137,7 +134,7 @@ fn rows(cells: &Arc<Range<Data>>) -> Rows {
     let first = cells.start().map_or(0, |(row, _)| u64::from(row)) + 1;
     Box::new((0..height).map(move |at| {
         let row = (0..width).map(|column| cells.get((at, column)).map_or_else(String::new, text));
-        Ok(Row { place: Place::Row(first + at as u64), cells: row.collect() })
+        Ok(Row { place: Place::Row(first + at as u64), cells: row.collect(), is_ended: true })
     }))
 }
 

@@ -67,8 +67,7 @@ fn batch(entries: &[&str]) -> anyhow::Result<Batch> {
     for (line, entry) in (1..).zip(entries) {
         let entry: Entry = serde_json::from_str(entry)?;
         let key = entry.name()?;
-        let found =
-            FoundEntry { entry, place: Place::Line(line), sent_bytes: 0, is_trimmed: false };
+        let found = FoundEntry::new(entry, Place::Line(line), 0);
         writes.insert(key, Write::all_of(found, line, OffsetDateTime::UNIX_EPOCH)?);
     }
     Ok(Batch { writes, ..Batch::default() })

@@ -1,15 +1,14 @@
-use std::io::{self, Cursor};
-
 use super::*;
+use crate::Spaces;
+use crate::place::Place;
 use crate::source::Source;
 
 /// Returns the line numbers, keys and values of a table, or the error.
 fn read_all(table: &[u8], keys: &[&str]) -> Result<Vec<(u64, String, String)>, String> {
     let keys: Vec<String> = keys.iter().map(|key| (*key).to_owned()).collect();
     let read = || {
-        let source = Source::copy_of(Box::new(Cursor::new(table.to_vec())))?;
-        let table =
-            Table::open(&Text::of(source, None)?, &keys, ColumnTypes::default(), None, None)?;
+        let about = About { keys: &keys, spaces: Some(Spaces::Trim), ..About::default() };
+        let table = Table::open(&Text::of(Source::copy_of(table)?, None)?, &about)?;
         let row = |found: anyhow::Result<crate::reading::FoundEntry>| {
             let found = found?;
             let Place::Line(line) = found.place else { panic!("{}", found.place) };
@@ -44,7 +43,7 @@ fn a_table_is_the_same_in_every_form_that_spreadsheets_save() {
         ("\t", "\r\n", ""),
         ("|", "\r\n", "sep=|\r\n"),
         (";", "\n", "Customers, December 2026;\n\n"),
-        (" ; ", "\n", ""),
+        (";", "\n", "\u{feff}\u{feff}"),
     ] {
         let table = begin.to_owned() + &rows.map(|row| row.replace(';', separator)).join(line_end);
         assert_eq!(values(&table), expected, "{table}");
@@ -89,16 +88,17 @@ fn rows_know_their_lines() {
 }
 
 #[test]
-fn spaces_around_cells_and_quotes_are_removed() {
-    let expected = [r#"{"id":"1","name":"a, b"}"#, r#"{"id":"2","name":"c"}"#];
-    assert_eq!(values("id, name\n1 , \"a, b\" \n 2,  c\0\n"), expected);
-}
-
-#[test]
 fn invalid_rows_are_rejected_with_their_line() {
     let quotes = |line| format!("line {line}: the quotes that begin here do not end with the cell");
     for (table, why) in [
-        ("id,a\n1,b\n2,\"c\n3,d\n", &*quotes(3)),
+        (
+            "id,a\n1,b\n2,\"c\n3,d\n",
+            "line 3: the quotes that begin here never end: the file may be cut off",
+        ),
+        (
+            "id,a\n1, \"b\"\n",
+            "line 2: a space stands before the quotes of a cell; remove the spaces after the separators",
+        ),
         ("id,a\r\n1,\"b\r\n2,\"c\"\r\n3,d\r\n", &*quotes(2)),
         ("id,a\n1,\"b\" c\n", &*quotes(2)),
         ("name\na\n", "there is no column \"id\"; there are name"),
@@ -111,28 +111,12 @@ fn invalid_rows_are_rejected_with_their_line() {
     ] {
         assert_eq!(read(table), Err(why.to_owned()), "{table}");
     }
-    assert_eq!(lines("id,a\n1,2,\n1\n").len(), 2, "no more cells than columns");
+    assert_eq!(lines("id,a,\n1,2,,\n2,3\n").len(), 2, "empty cells without a name");
     assert_eq!(
         lines("id,a\n1,\"b \"\"c\"\"\n, d\"\n2,5\" wide\n3,\"\"").len(),
         3,
         "quotes that end"
     );
-}
-
-#[test]
-fn backslashes_escape_quotes_if_the_table_is_no_standard_csv() {
-    let note = |table: &str| -> Vec<String> {
-        let note = |row: &String| {
-            serde_json::from_str::<serde_json::Value>(row).expect(row)["note"].take()
-        };
-        values(table).iter().map(|row| note(row).as_str().expect("a text").to_owned()).collect()
-    };
-    let rows =
-        [r#"1,"{\"s\":5,\"m\":4}""#, r#"2,\"27\" screen"#, r"3,C:\\a\b\", "4,\"a\nb\"", "5,"];
-    let table = format!("id,note\n{}", rows.join("\r\n"));
-    assert_eq!(note(&table), [r#"{"s":5,"m":4}"#, r#""27" screen"#, r"C:\a\b\", "a\nb", ""]);
-    assert_eq!(lines(&table), [2, 3, 4, 5, 7]);
-    assert_eq!(note("id,note\n1,\"C:\\\\a\\\"\n"), [r"C:\\a\"]);
 }
 
 #[test]
@@ -143,18 +127,4 @@ fn several_columns_make_up_a_key() {
     assert_eq!(keys, ["7/apple", "7/pear"]);
     let missing = read_all(table, &["order", "item"]).expect_err("no column");
     assert_eq!(missing, "there is no column \"item\"; there are order, product, count");
-}
-
-#[test]
-fn lines_are_the_same_however_a_table_is_read() {
-    let text = "id, \"a\r\nb\" \r\n\r\n  2,c\n";
-    for buffer_bytes in 1..text.len() {
-        let input = io::BufReader::with_capacity(buffer_bytes, Cursor::new(text));
-        let mut cells = Cells::new(Box::new(input), b',', 1);
-        let mut read = String::new();
-        cells.read_to_string(&mut read).expect("a good table");
-        assert_eq!(read, "id,\"a\r\nb\"\r\n\r\n  2,c\n");
-        let second = read.find("\r\n\r\n").expect("the end of the first row") + 1;
-        assert_eq!((cells.line_of(0), cells.line_of(second as u64)), (1, 4), "{buffer_bytes}");
-    }
 }

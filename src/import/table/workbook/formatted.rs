@@ -1,8 +1,8 @@
-//! Applies a sheet's number formats to its data. Warns where a format displays more than the bare number, such as a
-//! currency sign.
+//! Applies a sheet's number formats to its data.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
+use anyhow::{bail, ensure};
 use calamine::{Data, DataType as _, Range, StyleRange};
 
 use super::number_format::{NumberFormat, Shown};
@@ -34,60 +34,60 @@ pub(super) fn numbers<'a>(
     })
 }
 
-/// The effect of the formats on an import.
-#[derive(Debug, Default)]
-pub(super) struct Formatted {
-    /// The position and displayed text of each number that is formatted as an identifier, such as the postal code
-    /// 00501. This text is imported instead of the number.
-    pub(super) codes: Vec<((u32, u32), String)>,
-    pub(super) notes: Vec<String>,
-}
+/// The position and displayed text of each number that is formatted as an identifier, such as the postal code 00501.
+/// This text is imported instead of the number.
+pub(super) type Codes = Vec<((u32, u32), String)>;
 
-impl Formatted {
-    pub(super) fn of<'a>(
-        numbers: impl Iterator<Item = NumberCell<'a>>,
-        styles: &StyleRange,
-    ) -> Self {
-        let (mut formats, mut codes) = (HashMap::new(), Vec::new());
-        // Each column gets at most two warnings: one for numbers imported as displayed, and one for numbers whose
-        // format is dropped.
-        let mut notes = BTreeMap::new();
-        for NumberCell { position, field, number } in numbers {
-            let format = styles.get(position).and_then(|style| style.number_format.as_ref());
-            let Some(format) = format.map(|format| &*format.format_code) else { continue };
-            let parsed = formats.entry(format).or_insert_with(|| NumberFormat::parse(format));
-            let place = Place::Row(u64::from(position.0) + 1);
-            match parsed.show(number) {
-                Shown::Number => {}
-                Shown::Decorated => {
-                    notes.entry((position.1, false)).or_insert_with(|| {
-                        let number = number_text(number);
-                        format!(
-                            "the column {field:?} is stored as plain numbers, without the cell format {format}: \
-                             {number} in {place}"
-                        )
-                    });
-                }
-                Shown::Code(code) => {
-                    notes.entry((position.1, true)).or_insert_with(|| {
-                        format!(
-                            "the column {field:?} is stored as its cell format shows it: {code:?} for {number} in {place}"
-                        )
-                    });
-                    codes.push((position, code));
-                }
+/// # Errors
+/// The formats give one column several units, so that its plain numbers would mislead.
+pub(super) fn codes<'a>(
+    numbers: impl Iterator<Item = NumberCell<'a>>,
+    styles: &StyleRange,
+    has_plain_numbers: bool,
+) -> anyhow::Result<Codes> {
+    let mut formats = HashMap::new();
+    let mut units = HashMap::new();
+    let mut codes = Vec::new();
+    for cell in numbers {
+        let format = styles.get(cell.position).and_then(|style| style.number_format.as_ref());
+        let Some(format) = format.map(|format| &*format.format_code) else { continue };
+        match formats.entry(format).or_insert_with(|| NumberFormat::parse(format)).show(cell.number)
+        {
+            Shown::Number => {}
+            Shown::Code(code) => codes.push((cell.position, code)),
+            Shown::Decorated(unit) => {
+                let first = units.entry(cell.field).or_insert_with(|| unit.clone());
+                ensure!(
+                    has_plain_numbers || *first == unit,
+                    "{}: the column {:?} has cell formats with {first:?} and with {unit:?}. Move the units to a column \
+                     of their own, or leave them out with --plain-numbers",
+                    cell.place(),
+                    cell.field
+                );
             }
         }
-        Self { codes, notes: notes.into_values().collect() }
     }
+    Ok(codes)
+}
 
-    /// For the kinds of workbook whose formats `calamine` does not read.
-    pub(super) fn unknown<'a>(mut numbers: impl Iterator<Item = NumberCell<'a>>) -> Self {
-        let note = "cell formats are read only from .xlsx files: a number that is shown as 00501 is stored as 501. \
-                    To keep leading zeros, save the workbook as .xlsx";
-        Self {
-            codes: Vec::new(),
-            notes: numbers.next().map(|_| note.to_owned()).into_iter().collect(),
-        }
+/// For the kinds of workbook whose formats `calamine` does not read.
+pub(super) fn refuse_possible_codes<'a>(
+    mut numbers: impl Iterator<Item = NumberCell<'a>>,
+) -> anyhow::Result<()> {
+    let Some(cell) = numbers.find(|it| it.number >= 0.0 && it.number.fract() == 0.0) else {
+        return Ok(());
+    };
+    bail!(
+        "{}: the column {:?} has the number {}, and its cell format may show leading zeros. Formats are read only from \
+         .xlsx files: save the workbook as .xlsx, or leave them out with --plain-numbers",
+        cell.place(),
+        cell.field,
+        number_text(cell.number)
+    )
+}
+
+impl NumberCell<'_> {
+    fn place(&self) -> Place {
+        Place::Row(u64::from(self.position.0) + 1)
     }
 }

@@ -11,7 +11,7 @@ pub(super) enum Shown {
     /// As a plain number, possibly rounded, or with separators or a sign.
     Number,
     /// With a unit, a currency or another text.
-    Decorated,
+    Decorated(String),
     Code(String),
 }
 
@@ -70,8 +70,9 @@ impl NumberFormat {
             let code = section.render(&digits);
             return if code == digits { Shown::Number } else { Shown::Code(code) };
         }
-        let has_text = literals(&section.parts).any(|it| !" \u{a0}+-(),.'".contains(it));
-        if has_text { Shown::Decorated } else { Shown::Number }
+        let unit: String =
+            literals(&section.parts).filter(|it| !" \u{a0}+-(),.'".contains(*it)).collect();
+        if unit.is_empty() { Shown::Number } else { Shown::Decorated(unit) }
     }
 
     fn section_of(&self, number: f64) -> Option<&Section> {
@@ -190,7 +191,10 @@ mod tests {
         }
         let decorated = r#"0%|00%|$00|"EUR "0|00" kg"|#,##0.00\ [$€-407]|General" m"|"yes";;"no""#;
         for format in decorated.split('|') {
-            assert_eq!(NumberFormat::parse(format).show(7.0), Shown::Decorated, "{format}");
+            assert!(
+                matches!(NumberFormat::parse(format).show(7.0), Shown::Decorated(_)),
+                "{format}"
+            );
         }
     }
 }

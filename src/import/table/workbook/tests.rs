@@ -29,9 +29,17 @@ fn cells_are_formatted_as_in_csv_with_iso_dates() {
 /// Returns the rows, keys and values of a sheet, or the error.
 fn read(name: Option<&str>, key: &str) -> Result<Vec<(String, String, String)>, String> {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/people.xlsx");
-    let source = Source::open(path.as_ref()).expect("opened").expect("a file");
-    let sheet = Sheet::open(&source, name, &[key.to_owned()], ColumnTypes::default(), None)
-        .map_err(|error| error.to_string())?;
+    let source = Source::open(Some(path.as_ref())).expect("opened");
+    let sheet = Sheet::open(
+        &source,
+        &About {
+            keys: &[key.to_owned()],
+            sheet: name,
+            spaces: Some(crate::Spaces::Trim),
+            ..About::default()
+        },
+    )
+    .map_err(|error| error.to_string())?;
     let row = |found: anyhow::Result<FoundEntry>| {
         let FoundEntry { entry, place, .. } = found.expect("a good row");
         (place.to_string(), entry.key.expect("a key"), entry.json.expect("an object"))
