@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use anyhow::bail;
 
-use super::{Header, MAX_SEARCHED, Row, Rows, line_of, short};
+use super::{Header, MAX_SEARCHED, Row, line_of, short};
 
 /// The labels of a row of totals, in lower case and with letters only.
 const TOTALS: &str = "total totals grandtotal subtotal sum average mean count summe gesamt gesamtsumme insgesamt \
@@ -30,7 +30,10 @@ struct ColumnProfile {
 }
 
 /// Fails if the last of the `rows` below the header may be a footer. Only the user can tell.
-pub(super) fn refuse(header: &Header, rows: Rows) -> anyhow::Result<()> {
+pub(super) fn refuse(
+    header: &Header,
+    rows: impl Iterator<Item = anyhow::Result<Row>>,
+) -> anyhow::Result<()> {
     let mut profile = Profile::new(header);
     let mut last = VecDeque::new();
     for row in rows {

@@ -38,25 +38,22 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Scans the table to find its data. `rows` reads all rows of the file.
+    /// Scans the table to find its data. `rows` are all rows of the file.
     ///
     /// # Errors
     /// A row can't be read, the last rows may be a footer, or the names of the columns are unusable.
-    pub(super) fn of(
-        header: Header,
-        rows: impl Fn() -> anyhow::Result<Rows>,
-        about: &About<'_>,
-    ) -> anyhow::Result<Self> {
-        let all_rows =
-            header.below(rows()?).try_fold(0, |count: usize, row| row.map(|_| count + 1))?;
+    pub(super) fn of(header: Header, rows: Rows, about: &About<'_>) -> anyhow::Result<Self> {
         header.check()?;
         let names = Vec::from_iter(&header.row.cells);
         let is_spaced = |name: &&&str| !trim(name).is_empty() && trim(name) != **name;
         if let Some(name) = names.iter().find(is_spaced).filter(|_| about.spaces.is_none()) {
             bail!("the column {name:?} has spaces around its name; {CHOOSE_SPACES}");
         }
-        if about.footer_rows.is_none() {
-            footer::refuse(&header, header.below(rows()?))?;
+        let mut all_rows = 0_usize;
+        let mut rows = header.below(rows).inspect(|_| all_rows += 1);
+        match about.footer_rows {
+            None => footer::refuse(&header, rows)?,
+            Some(_) => rows.try_for_each(|row| row.map(drop))?,
         }
         let footer_rows = about.footer_rows.unwrap_or_default();
         let data_rows = all_rows.checked_sub(footer_rows).ok_or_else(|| {

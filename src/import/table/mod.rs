@@ -17,6 +17,7 @@ use csv::StringRecord;
 
 use super::place::Place;
 use super::short;
+use super::text::Lines;
 use starling_admin::errors::WrongUsage;
 
 /// How many rows are searched at the start for the header, and at the end for a footer. Many tables have a title above
@@ -51,11 +52,11 @@ impl Row {
 
     /// The number of the line or row that follows. In a text, a cell may span lines.
     fn next_line(&self) -> u64 {
-        let within = match self.place {
-            Place::Line(_) => memchr::memchr_iter(b'\n', self.cells.as_slice().as_bytes()).count(),
-            _ => 0,
-        };
-        line_of(self.place) + 1 + within as u64
+        let mut within = Lines::default();
+        if let Place::Line(_) = self.place {
+            within.pass(self.cells.as_slice().as_bytes());
+        }
+        line_of(self.place) + within.next()
     }
 
     fn names(&self) -> String {

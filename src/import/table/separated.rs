@@ -51,7 +51,7 @@ impl Table {
         let escapes = if about.escapes.is_empty() { &Escape::ALL } else { about.escapes };
         written.escape = Some(written.dialect(escapes)?);
         let note = header.note();
-        let mut layout = Layout::of(header, || written.rows(), about)?;
+        let mut layout = Layout::of(header, written.rows()?, about)?;
         let kind = if written.separator == b',' {
             TableKind::WithCommas
         } else {

@@ -74,7 +74,7 @@ impl Sheet {
         }
         let (name, mut cells, header) =
             found.pop().ok_or_else(|| without_column(&first_rows, keys))?;
-        let mut layout = Layout::of(header, || Ok(rows(&cells)), about)?;
+        let mut layout = Layout::of(header, rows(&cells), about)?;
         for (position, code) in
             read_codes(&mut workbook, &name, &cells, &layout, types.has_plain_numbers)?
         {
@@ -108,10 +108,32 @@ fn read_codes(
         }
         return Ok(Vec::new());
     };
+    let formulas = workbook.worksheet_formula(name).context("the formulas can't be read")?;
+    refuse_missing_results(&formulas, cells, &data)?;
     let styles = workbook.worksheet_style(name);
     let styles =
         styles.with_context(|| format!("the formats of the sheet {name:?} can't be read"))?;
     formatted::codes(numbers, &styles, has_plain_numbers)
+}
+
+/// Libraries such as openpyxl save formulas without computing them. `data` has the sorted numbers of the data rows.
+fn refuse_missing_results(
+    formulas: &Range<String>,
+    cells: &Range<Data>,
+    data: &[u32],
+) -> anyhow::Result<()> {
+    let (top, left) = formulas.start().unwrap_or_default();
+    for (row, column, formula) in formulas.used_cells() {
+        let row = top + u32::try_from(row)?;
+        let result = cells.get_value((row, left + u32::try_from(column)?));
+        if matches!(result, None | Some(Data::Empty)) && data.binary_search(&row).is_ok() {
+            bail!(
+                "row {}: the formula ={formula} has no saved result; open the workbook in a spreadsheet, and save it",
+                row + 1
+            );
+        }
+    }
+    Ok(())
 }
 
 /// The sheets to look at.

@@ -164,6 +164,14 @@ async fn numbers_lose_currencies_and_unknown_formats_only_with_plain_numbers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_formula_without_a_saved_result_is_refused() {
+    let mut node = Importer::start().await;
+    let workbook = include_bytes!("../../fixtures/formula.xlsx");
+    node.refuses(workbook, "", &["row 3: the formula =B3*2 has no saved result"]).await;
+    assert_eq!(node.takes(workbook, "--skip-footer 1").await.row("a")["double"], "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_text_that_is_not_utf_8_needs_its_encoding() {
     let mut node = Importer::start().await;
     let table = b"id,name\n1,Gy\xf5r\n2,P\xe9cs\n";
