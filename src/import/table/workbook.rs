@@ -48,7 +48,9 @@ impl Sheet {
         source.read()?.read_to_end(&mut bytes).map_err(unreadable)?;
         let mut workbook =
             open_workbook_auto_from_rs(Cursor::new(Bytes::from(bytes))).map_err(|_| {
-                anyhow!("the file can't be read as a workbook, and may be cut off. If it has a password, remove that, or save the sheet as CSV")
+                anyhow!(
+                    "the file can't be read as a workbook: it may be cut off, or have a password. Save the sheet as CSV"
+                )
             })?;
         let (mut found, mut others, mut first_rows) = (Vec::new(), Vec::new(), Vec::new());
         for name in names(&workbook, about.sheet)? {

@@ -81,7 +81,7 @@ fn rows_know_their_lines() {
         let table = ["id,name", "1,\"a", "b\"", "2,", "", "3,"].join(line_end);
         assert_eq!(lines(&table), [2, 4, 6], "{line_end:?}");
     }
-    assert_eq!(lines("sep=,\r\nid,a\r\n\r\n1,\"x\r\ny\"\r\n,\r\n2,\r\n"), [4, 7]);
+    assert_eq!(lines("sep=,\r\nid,a\r\n\r\n1,\"x\r\ny\"\r\n,\r\n2,z\r\n"), [4, 7]);
     let many: String = (0..5_000).map(|row| format!("{row},\"a\r\nb\"\r\n\r\n")).collect();
     let expected: Vec<u64> = (0..5_000).map(|row| 2 + 3 * row).collect();
     assert_eq!(lines(&format!("id,name\r\n{many}")), expected);
