@@ -79,8 +79,6 @@ pub(super) struct Batches {
     /// For each key, the index of the latest unfinished batch that writes it.
     latest: HashMap<Key, u64>,
     clock: NodeClock,
-    /// See [`super::Destination::fills_batches`].
-    pub(super) is_filling: bool,
 }
 
 impl Batches {
@@ -101,11 +99,10 @@ impl Batches {
             ended,
             latest: HashMap::new(),
             clock,
-            is_filling: false,
         }
     }
 
-    /// Builds the next batch from the available entries. Waits only for the first entry, unless it fills batches.
+    /// Builds the next batch. Waits until it is full, or the entries have ended.
     pub(super) async fn next(&mut self) -> Option<anyhow::Result<Batch>> {
         let mut next = match self.left_over.take() {
             None => self.found.recv().await,
@@ -128,12 +125,8 @@ impl Batches {
                     break;
                 }
             }
-            next = match self.is_filling {
-                // Don't wait for the next entry: its sender may be waiting for this batch to free memory.
-                _ if batch.memory_bytes > MAX_BYTES => None,
-                true => self.found.recv().await,
-                false => self.found.try_recv().ok(),
-            };
+            // Don't wait for the next entry: its sender may be waiting for this batch to free memory.
+            next = if batch.memory_bytes > MAX_BYTES { None } else { self.found.recv().await };
         }
         self.made += 1;
         Some(Ok(batch))
@@ -215,8 +208,7 @@ mod tests {
         let entry = Entry { key: Some("k".into()), versions: vec![sibling; 9], ..Entry::default() };
         let ((sender, found), (_ended, ended)) = (mpsc::channel(1), watch::channel(0));
         sender.send(Ok(FoundEntry::of_backup(entry, 1))).await.unwrap();
-        let mut batches =
-            Batches { is_filling: true, ..Batches::new(found, 0, ended, NodeClock::local()) };
+        let mut batches = Batches::new(found, 0, ended, NodeClock::local());
         let batch = futures_util::FutureExt::now_or_never(batches.next()).flatten();
         assert!(batch.unwrap().unwrap().memory_bytes > 9 << 20);
     }

@@ -23,8 +23,6 @@ pub struct Destination {
     pub level: Option<Level>,
     /// How many batches are sent at once.
     pub jobs: u16,
-    /// A batch waits until it is full.
-    pub fills_batches: bool,
     pub replacing: Replacing,
     pub limits: Limits,
     pub clock: NodeClock,
@@ -71,8 +69,7 @@ impl Destination {
     ) -> Result<(), Stopped> {
         let before_batch = |error| Stopped { error, is_within_batch: false };
         let (ended, has_ended) = watch::channel(0);
-        let mut batches = Batches::new(found, done, has_ended.clone(), self.clock);
-        batches.is_filling = self.fills_batches;
+        let batches = Batches::new(found, done, has_ended.clone(), self.clock);
         let writer = Writer::new(
             self.client.clone(),
             self.bucket.clone(),

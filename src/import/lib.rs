@@ -116,7 +116,6 @@ pub async fn import(
     let mut counts = Imported { earlier: done, ..Imported::default() };
     let mut last_written = None;
     let destination = Destination {
-        fills_batches: false,
         client: client.clone(),
         bucket: bucket.clone(),
         level,
@@ -145,6 +144,7 @@ pub async fn import(
         return Err(stopped.error);
     }
     progress.finish();
+    ensure!(counts.entries == total, "the file has shrunk since it was checked; import it again");
     ensure!(
         last_drop(client, &bucket).await? <= drop_before,
         "{bucket} was dropped during the import, so keys and properties may be missing; import again"

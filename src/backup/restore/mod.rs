@@ -422,7 +422,6 @@ impl Restoring<'_> {
             bucket: destination.clone(),
             level: Some(self.options.consistency),
             jobs: self.options.jobs,
-            fills_batches: true,
             clock: self.clock,
             keeps_dates: self.keeps_dates,
             limits,
