@@ -258,8 +258,8 @@ const SPREADS_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 #[error(
     "it differs from the backup in exact, documents or group_by, and it has been written to. Restore it under an unused name with \
-     --as. Or, unless sites share it, stop its clients, save its keys with `starling export`, run \
-     `starling bucket drop {0} --yes`, and restore again. Then `starling import` brings the saved keys back"
+     `starling backup restore` and `--bucket {0} --as NAME`. Or, unless sites share it, stop its clients, save its keys with `starling export`, run \
+     `starling bucket drop {0} --yes`, and restore again. Then `starling import` brings the saved keys back, and replaces their restored values"
 )]
 struct OtherKind(Bucket);
 

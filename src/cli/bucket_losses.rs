@@ -6,9 +6,9 @@ use super::site::list::join;
 use starling_admin::client::{Client, read};
 use starling_admin::indexes::describe;
 use starling_admin::pages::Pages;
-use starling_api::buckets::{BucketPatch, BucketView, Resolve};
+use starling_api::buckets::{BucketPatch, BucketView, LevelView, Resolve};
 use starling_backup::properties::{self, UntypedBuckets};
-use starling_types::Bucket;
+use starling_types::{Bucket, Level};
 
 /// The action for which a patch needs consent, if any.
 pub(super) async fn of_patch(
@@ -59,6 +59,17 @@ fn of_stored_keys(
     if has_siblings && patch.resolve == Some(Some(Resolve::Lww)) {
         losses
             .push(format!("keep only the newest value of each key of {bucket} that has siblings"));
+    }
+    let is_weaker = |old: &LevelView, new: Option<Option<Level>>| {
+        let is_majority = |level: Level| level.clamped(copies) > copies / 2;
+        Level::parse(&old.to_string()).is_ok_and(is_majority)
+            && new.flatten().is_some_and(|new| !is_majority(new))
+    };
+    let becomes_sloppy = !before.sloppy && patch.sloppy == Some(Some(true));
+    if is_weaker(&before.r, patch.r) || is_weaker(&before.w, patch.w) || becomes_sloppy {
+        losses.push(format!(
+            "serve {bucket} without a quorum of its replicas, so reads can miss writes"
+        ));
     }
     losses
 }

@@ -122,6 +122,11 @@ fn report(args: &ApplyTtlArgs, counts: &TouchCounts) -> anyhow::Result<Outcome> 
             "changed the expiry of {keys} of {bucket}; unchanged: {unchanged}"
         ))?;
     }
+    if counts.changed + counts.unchanged + counts.siblings == 0 {
+        tell!(
+            "starling: warning: {bucket} has no keys; `starling bucket list --all` shows the names"
+        );
+    }
     if counts.siblings == 0 {
         return Ok(Outcome::Done);
     }

@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, BufWriter, Seek, SeekFrom, Write, stdout};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use clap::Args;
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
 use tokio::time::Instant;
@@ -29,6 +29,9 @@ use starling_types::{Bucket, Level};
 const MARK_EVERY_BYTES: u64 = 16 << 20;
 const MARK_EVERY: Duration = Duration::from_secs(2);
 
+/// No export without keys is longer than this.
+const EMPTY_EXPORT_BYTES: u64 = 64;
+
 /// Writes the keys of a bucket with their values and siblings, one JSON object per line, for `starling import`. An
 /// interrupted export resumes when it is run again with the same file. `--format json` and `--format csv` are
 /// human-readable.
@@ -47,7 +50,7 @@ pub(super) struct ExportArgs {
     /// With `--format csv`: escape no cell. Otherwise, cells that a spreadsheet could run as formulas get a leading apostrophe
     #[arg(long)]
     raw: bool,
-    /// Start again, even if the file already has a part of the export
+    /// Overwrite the file, instead of continuing an interrupted export
     #[arg(long)]
     fresh: bool,
     /// How many replicas must answer
@@ -67,7 +70,8 @@ struct Output {
     keys: u64,
     bytes: u64,
     unmarked_bytes: u64,
-    marked: Instant,
+    /// `None` before the first mark.
+    marked: Option<Instant>,
 }
 
 pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
@@ -78,10 +82,14 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
     }
     let client = args.node.client()?;
     let path = args.file.as_deref().filter(|path| *path != Path::new("-"));
-    let pages = Pages::new(client, &args.bucket, args.consistency)
-        .unrepaired()
-        .with("prefix", args.prefix.as_deref())
-        .with("values", Some("true".as_ref()));
+    let keys = || {
+        let all = Pages::new(client.clone(), &args.bucket, args.consistency);
+        all.unrepaired().with("prefix", args.prefix.as_deref())
+    };
+    if let Some(path) = path.filter(|_| args.fresh) {
+        refuse_emptying(path, keys()).await?;
+    }
+    let pages = keys().with("values", Some("true".as_ref()));
     let bar = ProgressBar::new_spinner();
     bar.set_style(ProgressStyle::with_template("{spinner} {msg}").expect("a valid template"));
     if args.format != ExportFormat::Ndjson {
@@ -92,30 +100,10 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
         for note in rows.iter().flat_map(CsvRows::notes) {
             tell!("starling: {note}");
         }
-        tell!("starling: exported {} keys", HumanCount(keys));
+        tell!("starling: exported {}", describe_keys(keys));
         return Ok(Outcome::Done);
     }
-    let (mut output, next) = match path {
-        None => (Output::new(Box::new(TerminalSafe(stdout())), None), None),
-        // An export to a pipe, such as `>(gzip > FILE)`, can't be resumed.
-        Some(path) if path.metadata().is_ok_and(|found| !found.is_file()) => {
-            let file = File::options().write(true).open(path);
-            let file = file.with_context(|| format!("can't write to {}", path.display()))?;
-            (Output::new(Box::new(TerminalSafe(file)), None), None)
-        }
-        Some(path) => {
-            let reading = || format!("can't go on with {}", path.display());
-            let ExportFile { file, next, end } = open(path, args.fresh).with_context(reading)?;
-            if next == Some(None) {
-                let path = path.display();
-                let why = format!("{path} has a whole export already; --fresh writes it again");
-                return Err(WrongUsage(why).into());
-            }
-            private::restrict(&file, path, &terminal::progress()).with_context(reading)?;
-            let copy = file.try_clone().context("can't open the file twice")?;
-            (Output::new(Box::new(file), Some((copy, end))), next.flatten())
-        }
-    };
+    let (mut output, next) = output_for(path, args.fresh)?;
     if next.is_some() {
         tell!("starling: resuming the interrupted export");
     }
@@ -124,6 +112,40 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
     written?;
     tell!("starling: exported {}", output.describe());
     Ok(Outcome::Done)
+}
+
+/// A mistyped bucket or prefix must not replace a good export with an empty one.
+async fn refuse_emptying(path: &Path, keys: Pages) -> anyhow::Result<()> {
+    let has_content = path.metadata().is_ok_and(|found| found.len() > EMPTY_EXPORT_BYTES);
+    ensure!(
+        !has_content || keys.has_keys().await?,
+        "there are no keys to export, so {} stays as it is. Check the bucket's name and --prefix, or delete that file",
+        path.display()
+    );
+    Ok(())
+}
+
+/// Opens the output. Also returns the cursor from which an interrupted export goes on.
+fn output_for(path: Option<&Path>, is_fresh: bool) -> anyhow::Result<(Output, Option<String>)> {
+    let Some(path) = path else {
+        return Ok((Output::new(Box::new(TerminalSafe(stdout())), None), None));
+    };
+    let failed = || format!("can't write to {}", path.display());
+    // An export to a pipe, such as `>(gzip > FILE)`, can't be resumed.
+    if path.metadata().is_ok_and(|found| !found.is_file()) {
+        let file = File::options().write(true).open(path).with_context(failed)?;
+        return Ok((Output::new(Box::new(TerminalSafe(file)), None), None));
+    }
+    let ExportFile { file, next, end } = open(path, is_fresh).with_context(failed)?;
+    let whole = format!("{} has a whole export already; --fresh overwrites it", path.display());
+    ensure!(next != Some(None), WrongUsage(whole));
+    private::restrict(&file, path, &terminal::progress()).with_context(failed)?;
+    let copy = file.try_clone().context("can't open the file twice")?;
+    Ok((Output::new(Box::new(file), Some((copy, end))), next.flatten()))
+}
+
+fn describe_keys(keys: u64) -> String {
+    format!("{} {}", HumanCount(keys), if keys == 1 { "key" } else { "keys" })
 }
 
 async fn write_all(mut pages: Pages, output: &mut Output, bar: &ProgressBar) -> anyhow::Result<()> {
@@ -159,7 +181,7 @@ impl Output {
     fn new(writer: Box<dyn Write>, file: Option<(File, u64)>) -> Self {
         let writer = BufWriter::with_capacity(1 << 20, writer);
         let (file, end) = file.unzip();
-        Self { writer, file, end, keys: 0, bytes: 0, unmarked_bytes: 0, marked: Instant::now() }
+        Self { writer, file, end, keys: 0, bytes: 0, unmarked_bytes: 0, marked: None }
     }
 
     /// Truncates the file after its last mark.
@@ -173,7 +195,9 @@ impl Output {
     }
 
     fn is_mark_due(&self) -> bool {
-        self.unmarked_bytes >= MARK_EVERY_BYTES || self.marked.elapsed() >= MARK_EVERY
+        // The first page gets a mark, because only a file with a mark can be resumed.
+        self.unmarked_bytes >= MARK_EVERY_BYTES
+            || self.marked.is_none_or(|marked| marked.elapsed() >= MARK_EVERY)
     }
 
     fn write(&mut self, entry: &Entry) -> anyhow::Result<()> {
@@ -189,7 +213,8 @@ impl Output {
     fn mark(&mut self, next: Option<String>) -> anyhow::Result<()> {
         self.sync()?;
         self.write(&Entry { next: Some(next), ..Entry::default() })?;
-        (self.unmarked_bytes, self.marked) = (0, Instant::now());
+        self.unmarked_bytes = 0;
+        self.marked = Some(Instant::now());
         self.sync()
     }
 
@@ -202,33 +227,14 @@ impl Output {
     }
 
     fn describe(&self) -> String {
-        format!("{} keys, {}", HumanCount(self.keys), HumanBytes(self.bytes))
+        format!("{}, {}", describe_keys(self.keys), HumanBytes(self.bytes))
     }
 }
 
-/// The kind of a line in an existing file.
-enum Line {
-    /// The cursor to resume from; `None` if the export is complete.
-    Mark(Option<String>),
-    /// A key, or the beginning of a line that was cut off.
-    Exported,
-    /// Something else: the file must not be overwritten.
-    Foreign,
-}
-
-impl Line {
-    fn of(line: &[u8]) -> Self {
-        let begins = [&b"{\"key"[..], b"{\"next"];
-        let is_begun =
-            || begins.iter().any(|begin| line.starts_with(begin) || begin.starts_with(line));
-        let is_whole = line.ends_with(b"\n");
-        match serde_json::from_slice::<Entry>(line) {
-            Ok(Entry { next: Some(next), .. }) if is_whole => Self::Mark(next),
-            Ok(entry) if entry.next.is_some() || entry.is_exported() => Self::Exported,
-            Err(error) if error.is_eof() && !is_whole && is_begun() => Self::Exported,
-            _ => Self::Foreign,
-        }
-    }
+/// The cursor in a line, if the line is a mark. The cursor is `None` at the end of the export.
+fn mark_in(line: &[u8]) -> Option<Option<String>> {
+    let next = serde_json::from_slice::<Entry>(line).ok()?.next?;
+    (next.is_none() || line.ends_with(b"\n")).then_some(next)
 }
 
 /// An existing file to resume.
@@ -255,15 +261,15 @@ fn open(path: &Path, is_fresh: bool) -> anyhow::Result<ExportFile> {
             break;
         }
         at += read as u64;
-        match Line::of(&line) {
-            Line::Mark(cursor) => (next, end) = (Some(cursor), at),
-            Line::Foreign if end == 0 => {
-                let why = "it is not an export; name another file, or overwrite it with --fresh";
-                return Err(WrongUsage(why.into()).into());
-            }
-            Line::Exported | Line::Foreign => {}
+        if let Some(cursor) = mark_in(&line) {
+            next = Some(cursor);
+            end = at;
         }
     }
+    // Keys without a mark may be a part that somebody has taken from an export.
+    let why =
+        "it exists, and is no interrupted export; name another file, or overwrite it with --fresh";
+    ensure!(next.is_some() || at == 0, WrongUsage(why.into()));
     Ok(ExportFile { file, next, end })
 }
 
@@ -282,7 +288,6 @@ mod tests {
         let end = "{\"next\":null}\n";
         for (written, kept, next) in [
             (String::new(), String::new(), None),
-            (key.to_owned(), String::new(), None),
             (
                 format!("{key}{mark}{key}{{\"ke"),
                 format!("{key}{mark}"),
@@ -306,6 +311,7 @@ mod tests {
             assert_eq!(fs::read_to_string(&path).expect("readable"), format!("{kept}{end}"));
         }
         for other in [
+            key,
             "my notes\n",
             "my notes",
             "{\"key\": \"x\"}",
@@ -316,6 +322,8 @@ mod tests {
             assert!(open(&path, false).is_err(), "{other}");
             assert_eq!(fs::read_to_string(&path).expect("readable"), other);
         }
+        fs::write(&path, format!("{key}{mark}{key}{}", end.trim())).expect("written");
+        assert_eq!(open(&path, false).expect("an export").next, Some(None));
         assert_eq!(open(&path, true).expect("anew").end, 0);
     }
 }

@@ -35,7 +35,7 @@ pub(super) struct ImportArgs {
     /// becomes 7. Can be repeated
     #[arg(long, value_name = "FIELD=N", requires = "key", value_parser = pad)]
     pad: Vec<Pad>,
-    /// Accept numbers in keys that would sort wrongly (1, 10, 2), or that end in .0
+    /// Accept numbers in keys that would sort wrongly (1, 10, 2), or that are written like 7.0 or 4E+12
     #[arg(long, requires = "key")]
     keys_as_written: bool,
     /// The column or field that says when a value expires: seconds since 1970, or a time such as 2027-01-01T00:00:00Z
@@ -112,6 +112,8 @@ enum EscapeArg {
     CqlshNew,
     /// cqlsh under Python 3.9 or older: a line break is \n, and a backslash \\
     CqlshOld,
+    /// Quotes and backslashes are ordinary characters, and no cell contains the separator
+    Unquoted,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -160,6 +162,7 @@ impl ImportArgs {
                 Some(EscapeArg::Cqlsh) => &[Escape::CqlshNew, Escape::CqlshOld],
                 Some(EscapeArg::CqlshNew) => &[Escape::CqlshNew],
                 Some(EscapeArg::CqlshOld) => &[Escape::CqlshOld],
+                Some(EscapeArg::Unquoted) => &[Escape::Unquoted],
             },
             footer_rows: self.skip_footer,
             spaces: self.spaces.map(|spaces| match spaces {

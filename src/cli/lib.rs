@@ -97,7 +97,7 @@ enum Command {
     Watch(watch::FollowArgs),
     /// Write the keys of a bucket to a file, with their values
     Export(export::ExportArgs),
-    /// Write the keys of an export, a table (CSV, Excel) or JSON objects into a bucket
+    /// Write the keys of an export, a table (CSV, Excel) or JSON objects into a bucket, and replace their values
     Import(import::ImportArgs),
     /// Make, check and restore backups of all buckets
     #[command(subcommand)]
@@ -108,7 +108,7 @@ enum Command {
     /// Create, drop and show the indexes of a bucket
     #[command(subcommand)]
     Index(index::IndexCommand),
-    /// Look at the cluster
+    /// Show and change the cluster and its nodes
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Connect this cluster to others, to share buckets across data centres

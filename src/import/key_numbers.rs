@@ -25,6 +25,8 @@ struct PartSurvey {
     /// A number that ends in `.0`.
     float: Option<String>,
     has_other_number: bool,
+    /// A number such as `4.00638E+12`.
+    rounded: Option<String>,
     /// The first number whose order matters, and its digits before the point.
     first: Option<(String, usize)>,
     /// A number that does not sort with `first`.
@@ -52,6 +54,12 @@ impl<'a> KeyNumbers<'a> {
         for ((field, pad), part) in
             self.keying.fields.iter().zip(&self.keying.pads).zip(&self.parts)
         {
+            if let Some(rounded) = &part.rounded {
+                bail!(
+                    "{field:?} has keys such as {rounded}, so a spreadsheet may have cut their digits. Save that column as \
+                     text, or accept them with --keys-as-written"
+                );
+            }
             if pad.is_some() || part.has_text {
                 continue;
             }
@@ -85,6 +93,9 @@ impl PartSurvey {
     fn add(&mut self, text: &str, is_sorted: bool) {
         let Some(number) = KeyNumber::parse(text) else {
             self.has_text = true;
+            if text.contains("E+") && text.parse::<f64>().is_ok() {
+                self.rounded.get_or_insert_with(|| text.to_owned());
+            }
             return;
         };
         if number.has_idle_fraction() {

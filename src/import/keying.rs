@@ -115,6 +115,12 @@ fn expiry_date(text: &str) -> anyhow::Result<String> {
     if OffsetDateTime::parse(text, &Rfc3339).is_ok() {
         return Ok(text.to_owned());
     }
+    // cqlsh writes the zone without a colon.
+    if let Some((time, minutes)) = text.split_at_checked(text.len().saturating_sub(2))
+        && let Ok(date) = OffsetDateTime::parse(&format!("{time}:{minutes}"), &Rfc3339)
+    {
+        return Ok(date.format(&Rfc3339)?);
+    }
     let number = KeyNumber::parse(text).filter(|it| !it.is_negative);
     match number.and_then(|it| it.whole.parse().ok()) {
         Some(seconds) if EPOCH_SECONDS.contains(&seconds) => {

@@ -60,7 +60,8 @@ use starling_admin::pages::Pages;
 use starling_admin::progress::Work;
 use starling_admin::sites::before_bulk_writes;
 use starling_admin::words::counted;
-use starling_types::{Bucket, Level};
+use starling_api::buckets::BucketView;
+use starling_types::{Bucket, Level, Ttl};
 
 /// The input and the manner of an import.
 pub struct ImportOptions<'a> {
@@ -103,9 +104,12 @@ pub async fn import(
         Target { cluster: &cluster_id, bucket: &bucket, last_drop: drop_before, replacing, about };
     let limits =
         limits.needing_dates(replacing == Replacing::Older).of_bucket(client, &bucket).await?;
-    let group_by = client.bucket_view(&bucket).await?.group_by;
+    let BucketView { group_by, ttl, .. } = client.bucket_view(&bucket).await?;
     let order = KeyOrder { is_exact: limits.is_exact, group_by };
     let survey = Survey::of(&opened, &about, &limits, &order)?;
+    if let Some(ttl) = ttl {
+        tell_of_ttl(client, &bucket, ttl, &survey);
+    }
     let total = survey.entries as u64;
     before_bulk_writes(client, &bucket, replacing != Replacing::Everything).await?;
     let mut progress = resume(client, path, target, options.is_fresh).await?;
@@ -150,6 +154,21 @@ pub async fn import(
         "{bucket} was dropped during the import, so keys and properties may be missing; import again"
     );
     Ok(counts)
+}
+
+fn tell_of_ttl(client: &Client, bucket: &Bucket, ttl: Ttl, survey: &Survey) {
+    if survey.uses_ttl {
+        note!(
+            client,
+            "entries without an expiry date expire in {ttl}, which is the ttl of {bucket}"
+        );
+    }
+    if survey.has_endless {
+        note!(
+            client,
+            "exported values without an expiry get none. `starling bucket apply-ttl {bucket}` gives them its ttl of {ttl}"
+        );
+    }
 }
 
 /// The message beside the bar. An earlier import has written `done` of the entries.

@@ -94,6 +94,10 @@ impl Opened {
         let keying = Keying::of(about)?;
         let source = Source::open(path)?;
         let first = first_bytes(source.read()?)?;
+        ensure!(
+            path.is_some() || !source.is_empty()?,
+            "stdin is empty: name the bucket, and then the file"
+        );
         // DynamoDB exports an empty partition as an empty compressed file.
         if first.is_empty() && !source.is_empty()? && !about.keys.is_empty() {
             return Ok(Self { keying, reader: Box::new(|| Ok(Box::new(std::iter::empty()))) });
@@ -177,16 +181,14 @@ fn open_json(text: Text, about: &About<'_>) -> anyhow::Result<Reader> {
 }
 
 fn open_table(text: &Text, about: &About<'_>, progress: &Progress) -> anyhow::Result<Reader> {
-    match ExportedTable::recognise(text)? {
-        Some(export) if about.keys.is_empty() => return Ok(Box::new(move || export.entries())),
-        Some(_) => progress.note(
-            "the file is an export: --key stores each row as a JSON object; without --key, the exported values are stored",
-        ),
-        None => refuse(about.keys.is_empty(), NEEDS_KEY)?,
+    if let Some(export) = ExportedTable::recognise(text)? {
+        refuse(!about.keys.is_empty(), json::HAS_KEYS)?;
+        return Ok(Box::new(move || export.entries()));
     }
+    refuse(about.keys.is_empty(), NEEDS_KEY)?;
     let table = Table::open(text, about)?;
-    if let Some(note) = &table.note {
-        progress.note(note);
+    for note in table.notes() {
+        progress.note(&note);
     }
     Ok(Box::new(move || table.entries()))
 }

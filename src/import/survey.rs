@@ -14,6 +14,10 @@ use starling_admin::client::quoted_key;
 pub(super) struct Survey {
     pub(super) entries: usize,
     pub(super) repeats: Repeats,
+    /// Some entry gets the bucket's `ttl`.
+    pub(super) uses_ttl: bool,
+    /// Some exported value never expires.
+    pub(super) has_endless: bool,
 }
 
 impl Survey {
@@ -29,6 +33,8 @@ impl Survey {
         let mut numbers = KeyNumbers::new(&file.keying, order);
         let mut entries = 0;
         let mut has_expiry = false;
+        let mut uses_ttl = false;
+        let mut has_endless = false;
         // The last line of an export whose end has not come yet.
         let mut open_export = None;
         for found in file.entries_and_marks()? {
@@ -48,6 +54,9 @@ impl Survey {
             }
             numbers.add(&found.key_parts);
             has_expiry |= found.entry.expires.is_some();
+            let is_undated = found.entry.all_versions().iter().any(|it| it.expires.is_none());
+            uses_ttl |= is_undated && !found.entry.is_exported();
+            has_endless |= is_undated && found.entry.is_exported();
             entries += 1;
         }
         if let Some(place) = open_export.filter(|_| !about.is_partial) {
@@ -69,7 +78,7 @@ impl Survey {
         if let Some((later, earlier)) = repeats.conflict.filter(|_| about.duplicates.is_none()) {
             bail!(describe_conflict(file, earlier, later)?);
         }
-        Ok(Self { entries, repeats })
+        Ok(Self { entries, repeats, uses_ttl, has_endless })
     }
 }
 

@@ -114,6 +114,8 @@ async fn dev_keeps_its_data_unless_started_fresh() {
     let put = Request::put("/v1/kv/dev/k", "kept");
     ask(dev.ports[0].address(), &put).await.expect("an answer").expect(204);
     let get = Request::get("/v1/kv/dev/k?consistency=all");
+    let own = dev.node(1).with_file_name("export.ndjson");
+    std::fs::write(&own, "").expect("written");
     for (more, status) in [(&[][..], 200), (&["--fresh"][..], 404)] {
         dev.stop().await;
         let log = dev.folder.path().join("dev.log");
@@ -122,6 +124,7 @@ async fn dev_keeps_its_data_unless_started_fresh() {
         dev.wait_ready().await;
         ask(dev.ports[2].address(), &get).await.expect("an answer").expect(status);
     }
+    assert!(own.exists(), "--fresh deletes only nodes");
     dev.stop().await;
     dev.assert_logs_clean();
 }

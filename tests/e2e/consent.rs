@@ -28,11 +28,14 @@ async fn properties_that_remove_copies_or_guarantees_need_consent() {
     refuses(&shell, "bucket set b --n 1", "2 of the 3 copies").await;
     refuses(&shell, "bucket create b --n 2", "1 of the 3 copies").await;
     refuses(&shell, "bucket set b --resolve lww", "siblings").await;
+    for flag in ["--r one", "--w 1", "--sloppy true"] {
+        refuses(&shell, &format!("bucket set b {flag}"), "reads can miss writes").await;
+    }
     refuses(&shell, "bucket set b --changes false", "ends its history").await;
     refuses(&shell, "bucket reset b", "drops the index by-name").await;
     refuses(&shell, "bucket reset b", "ends its history").await;
 
-    shell.ok("starling bucket set b --n 3 --changes true --resolve siblings").await;
+    shell.ok("starling bucket set b --n 3 --changes true --resolve siblings --w all").await;
     shell.ok("starling bucket reset unused; starling index drop b by-name").await;
     shell.ok("starling bucket reset b --yes").await;
     assert_eq!(properties(&shell, "b").await["changes"], false);
@@ -88,6 +91,20 @@ async fn a_terminal_gets_a_question_whose_default_is_no() {
             assert_eq!(shell.ok("starling list b").await, keys, "{line}");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_export_replaces_no_file_by_mistake() {
+    let shell = NodeShell::start().await;
+    shell.ok("starling put users k v; starling export users all; head -1 all >part").await;
+    let before = shell.ok("cat all part").await;
+    assert!(shell.fails("starling export users part").await.contains("--fresh"));
+    for format in ["ndjson", "csv"] {
+        let mistyped = format!("starling export usres all --format {format} --fresh");
+        assert!(shell.fails(&mistyped).await.contains("no keys to export"));
+    }
+    assert_eq!(shell.ok("cat all part").await, before);
+    shell.ok("starling export empty none; starling export empty none --fresh").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -300,7 +300,7 @@ async fn a_csv_export_is_imported_with_the_same_values() {
     for entry in [
         json!({"key": "=a", "text": "'=b"}),
         json!({"key": "'c", "text": "=d", "content_type": "@text"}),
-        json!({"key64": "-_8", "value": STANDARD.encode([0xfb, 0xff, 0])}),
+        json!({"key64": "-_8", "value": STANDARD.encode([0xfb, 0xff, 0]), "content_type": "image/png"}),
         json!({"key": "empty", "value": ""}),
         json!({"key": "json", "text": " {\"n\": 1.50}\n", "content_type": "application/json"}),
         json!({"key": "expiring", "text": "soon", "expires": "2034-01-01T00:00:00Z"}),

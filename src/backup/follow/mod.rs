@@ -237,7 +237,9 @@ impl<'a> Follower<'a> {
             sleep(TICK).await;
         }
         // Each deletion settles it again, and logs a failure.
-        drop(self.retention().await);
+        if let Ok(keep) = self.retention().await {
+            self.events.tell("keeping", None, &format!("the retention is {keep}"));
+        }
         std::future::pending().await
     }
 

@@ -235,11 +235,11 @@ pub async fn restore(
     Ok(Some(RestoreEnd {
         name: backup.name,
         moments: None,
+        is_whole: restored.sum(|it| it.differing) == 0,
         restored,
         restored_before: Vec::new(),
         took: began.elapsed().saturating_sub(waited),
         lacks_replicas: lacking,
-        is_whole: true,
         next_step: None,
         cleaned,
     }))
@@ -434,7 +434,7 @@ impl Restoring<'_> {
         let written = writing.write_all(found, 0, move |mut batch| {
             allowing.send_modify(|bytes| *bytes += batch.memory_bytes);
             // `--only-missing` expects other values.
-            batch.differing.retain(|_| self.options.at.is_some());
+            batch.differing.retain(|_| self.options.at.is_some() || self.options.is_recovery);
             for (named, keys, why) in [
                 (so_far.deleted, &batch.deleted, "stays deleted"),
                 (so_far.differing, &batch.differing, "keeps what somebody else has written"),
@@ -462,6 +462,10 @@ impl Restoring<'_> {
             return Ok(Replacing::Continuing {
                 revives: self.options.with_deleted || self.options.only_missing,
             });
+        }
+        // A recovery has to name the keys that keep another value.
+        if self.options.is_recovery && self.options.at.is_none() {
+            return Ok(Replacing::Continuing { revives: true });
         }
         // The deletions that a first run meets may be those that have emptied the bucket.
         if self.options.keeps_values() {

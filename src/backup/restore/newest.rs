@@ -74,6 +74,10 @@ pub(super) async fn mind_histories(
                 "leaving out the buckets with a newer history, which `--bucket NAME --at latest` restores: {names}"
             );
         }
+        (false, false) if options.part.bucket.is_some() => note!(
+            target,
+            "warning: {names} has a history that is NEWER than this backup. --at TIME restores from it"
+        ),
         (false, false) => note!(
             target,
             "warning: these buckets have a history that is NEWER than this backup: {names}. --at TIME restores \

@@ -21,7 +21,7 @@ pub struct RestoredKeys {
     /// A restore that continues has found them deleted, so they were left alone.
     #[serde(skip_serializing_if = "is_zero")]
     pub deleted: u64,
-    /// Somebody else has written them during the restore of a moment, so they were left alone.
+    /// Somebody else has written them before a recovery, or during the restore of a moment, so they were left alone.
     #[serde(skip_serializing_if = "is_zero")]
     pub differing: u64,
     /// The cluster's limits or the bucket don't allow them.
@@ -66,7 +66,7 @@ impl Restored {
     }
 }
 
-/// The buckets that a restore has left out, and why.
+/// The buckets whose histories a restore has left out, each with its state and the cause.
 pub type LeftOut = BTreeMap<Bucket, String>;
 
 /// The end of a restore that has begun to write.
@@ -81,7 +81,7 @@ pub struct RestoreEnd {
     pub took: Duration,
     /// The buckets that have too few replicas on the nodes that were read.
     pub lacks_replicas: Vec<String>,
-    /// False if the restore of a moment has left out buckets or keys.
+    /// False if it has left out buckets or keys.
     pub is_whole: bool,
     /// Says how to restore the buckets that the histories lack.
     pub next_step: Option<String>,

@@ -102,7 +102,8 @@ pub(super) async fn restore(
     let identity = json!([identities, options.prefix()]).to_string();
     let workspace = Workspace::open(options.part.work_dir.as_deref(), &identity)?;
     workspace.adopt_progress(&identities, options.prefix())?;
-    let jobs = match restoring.unfinished(jobs, &workspace).await {
+    let mut refused = BTreeMap::new();
+    let jobs = match restoring.unfinished(jobs, &workspace, &mut refused).await {
         Ok(jobs) => jobs,
         Err(error) => return workspace.leave(target).and(Err(error)),
     };
@@ -111,7 +112,8 @@ pub(super) async fn restore(
     }
     options.begin(&workspace, &options.begun(&name, &cluster_id), &jobs)?;
     restoring.note_begun(&jobs, &workspace).await?;
-    let restored = restoring.restore_all(&jobs, &workspace).await;
+    let mut restored = restoring.restore_all(&jobs, &workspace).await;
+    restored.failed.extend(refused);
     restoring.tell_of_lacking(&jobs, &restored);
     let lacks_keys = restored.sum(RestoredKeys::lacking) > 0;
     let (cleaned, workspace) = if !restored.failed.is_empty() || lacks_keys {
@@ -121,7 +123,9 @@ pub(super) async fn restore(
     } else {
         (workspace.remove(), None)
     };
-    let is_done = |bucket: &&Bucket| jobs.iter().all(|job| job.source != **bucket);
+    let is_done = |bucket: &&Bucket| {
+        jobs.iter().all(|job| job.source != **bucket) && !restored.failed.contains_key(*bucket)
+    };
     let restored_before = identities.keys().filter(is_done).cloned().collect();
     let has_next_step = at_ms.is_none() && options.part.bucket.is_none() && !options.is_recovery;
     let end = RestoreEnd {
@@ -215,11 +219,18 @@ async fn find<'a>(
         }
         match Omission::of(&timeline, at_ms, backup) {
             Some(why) if options.part.bucket.is_none() => {
-                note!(target, "{bucket} is left out, because {}", why.describe(&timeline));
+                let cause = why.describe(&timeline);
+                let subject = if options.is_recovery { "the history of " } else { "" };
+                note!(target, "{subject}{bucket} is left out, because {cause}");
                 // A recovery takes an outdated bucket from the backup. One that the backup lacks was only temporary.
                 let is_saved = backup.is_none_or(|it| it.buckets.contains(&bucket));
                 if !options.is_recovery || (matches!(why, Omission::Ended) && is_saved) {
-                    left_out.insert(bucket, why.describe(&timeline));
+                    left_out.insert(bucket, format!("LEFT OUT, because {cause}"));
+                } else if matches!(why, Omission::Outdated(_)) && timeline.is_broken {
+                    left_out.insert(
+                        bucket,
+                        format!("LACKS its writes since the backup, because {cause}"),
+                    );
                 }
                 continue;
             }
@@ -238,7 +249,7 @@ async fn find<'a>(
                     "{bucket} is left out, so restore it with `backup restore --bucket`, from another moment or a backup: {}",
                     in_one_line(&error)
                 );
-                left_out.insert(bucket, in_one_line(&error));
+                left_out.insert(bucket, format!("LEFT OUT: {}", in_one_line(&error)));
                 continue;
             }
             Err(error) => {
@@ -289,11 +300,12 @@ impl Restoring<'_> {
         for BucketJob { source, destination, .. } in jobs {
             let Some(counts) = restored.buckets.get(destination) else { continue };
             let moment = shown_time(buckets[source].moment.mark.ended_ms);
+            let cluster = buckets[source].history.short_cluster();
             if counts.differing > 0 {
                 note!(
                     self.client,
                     "somebody else has written {} of {destination}, which may lack saved data. To compare them, \
-                     restore a copy with `--bucket {source} --at {moment} --as NAME`",
+                     restore a copy with `starling backup restore` and `--cluster {cluster} --bucket {source} --at {moment} --as NAME`",
                     counted(counts.differing, "key", "keys")
                 );
             }
@@ -340,21 +352,23 @@ impl Restoring<'_> {
                 &self.client.bucket_view(destination).await?,
                 saved.own.unwrap_or(saved.defaults)
             ),
-            "nothing was restored, because {destination} has keys, and differs from the saved bucket in exact, documents or \
+            "{destination} has keys, and differs from the saved bucket in exact, documents or \
              group_by. To keep both its old and its new keys, \
              let each of these steps succeed before the next one: 1. Stop its clients. 2. Run `starling export {destination} {file}`. \
              3. Run `starling bucket drop {destination} --yes`. 4. Run this command again, without --dry-run. \
-             5. Run `starling import {destination} {file}`. If it refuses keys, import the file into an unused bucket, correct them \
+             5. Run `starling import {destination} {file}`, whose values replace restored ones. If it refuses keys, import the file into an unused bucket, correct them \
              there, and export that one. 6. Start the clients"
         );
         Ok(())
     }
 
     /// Leaves out the buckets that an interrupted run of this restore has finished. Fails if a bucket has other keys.
+    /// A recovery goes on without a bucket of another kind, and adds it to `refused`.
     async fn unfinished(
         &self,
         jobs: Vec<BucketJob>,
         workspace: &Workspace,
+        refused: &mut BTreeMap<Bucket, String>,
     ) -> anyhow::Result<Vec<BucketJob>> {
         let (mut left, mut used) = (Vec::new(), Vec::new());
         for mut job in jobs {
@@ -379,14 +393,22 @@ impl Restoring<'_> {
                 Some(RestoreStage::Finished) if !refills => {
                     let since = if has_keys {
                         ""
+                    } else if self.options.is_recovery {
+                        ". It is empty now; `starling backup restore` with --bucket and `--at latest` restores it again"
                     } else {
                         ". It is empty now; --with-deleted restores it again"
                     };
                     note!(self.client, "an earlier run has restored {name}{since}");
                 }
                 Some(RestoreStage::Finished) | None if has_keys && self.options.only_missing => {
-                    self.refuse_other_kind(&job).await?;
-                    left.push(job);
+                    match self.refuse_other_kind(&job).await {
+                        Ok(()) => left.push(job),
+                        Err(why) if self.options.is_recovery => {
+                            note!(self.client, "can't restore {name}: {}", in_one_line(&why));
+                            refused.insert(name.clone(), in_one_line(&why));
+                        }
+                        Err(why) => return Err(why.context("nothing was restored")),
+                    }
                 }
                 Some(RestoreStage::Finished) | None if has_keys => used.push(name.to_string()),
                 Some(RestoreStage::LacksKeys) => {

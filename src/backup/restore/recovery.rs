@@ -22,7 +22,7 @@ use starling_api::cluster::ClusterView;
 pub struct Recovery {
     /// The restores of the histories and of the backup, as far as they have begun to write.
     pub ends: Vec<RestoreEnd>,
-    /// The buckets that come neither from their history nor from the backup.
+    /// The buckets that are missing, or older than their histories.
     pub left_out: LeftOut,
     /// The failure of a step after the histories.
     pub failure: Option<anyhow::Error>,

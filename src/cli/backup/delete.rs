@@ -90,7 +90,10 @@ impl DeleteBackupArgs {
     async fn delete_one(&self, target: &BackupTarget) -> anyhow::Result<Deleted> {
         let name = self.backup.as_deref().expect("the arguments name a backup");
         let name = target.choose(Some(name)).await?.name;
-        self.agree(&format!("the backup {name}")).await?;
+        let backups = target.backups().await?;
+        let has_others = backups.iter().any(|(other, it)| it.is_complete && *other != name);
+        let remark = if has_others { "" } else { ". The target has no other one" };
+        self.agree(&format!("the backup {name}{remark}")).await?;
         let freed_bytes = delete_named(target, &name).await?;
         Ok(Deleted { names: vec![name], freed_bytes })
     }

@@ -11,7 +11,7 @@ use super::restore::{planned_buckets, preview};
 use super::{ClusterChoice, TargetArgs};
 use crate::client::NodeArgs;
 use crate::exit::Outcome;
-use crate::output;
+use crate::output::{self, tell};
 use starling_admin::client::Client;
 use starling_admin::errors::in_one_line;
 use starling_backup::contents::BackupPart;
@@ -81,7 +81,7 @@ pub(super) async fn run(args: RecoverBackupArgs) -> anyhow::Result<Outcome> {
         let used = Vec::from_iter(used.map(|job| job.destination.as_str())).join(", ");
         ensure!(
             used.is_empty() || args.yes || args.dry_run,
-            "the backup was not restored, because there are keys in {used}. Stop the clients, and add --yes: these keys \
+            "there are keys in {used}. Stop the clients, and add --yes: these keys \
              stay, and the others are restored"
         );
         Ok(!args.dry_run)
@@ -103,8 +103,8 @@ async fn print(client: &Client, recovery: &Recovery) -> std::io::Result<()> {
     for end in &recovery.ends {
         report::print(client, end).await?;
     }
-    for (bucket, why) in &recovery.left_out {
-        output::write_line(&format!("{bucket}: LEFT OUT: {why}"))?;
+    for (bucket, state) in &recovery.left_out {
+        output::write_line(&format!("{bucket}: {state}"))?;
     }
     Ok(())
 }
@@ -125,7 +125,9 @@ fn conclude(options: &RestoreOptions, recovery: Recovery) -> anyhow::Result<Outc
         }
     }
     if !failures.is_empty() {
-        failures.extend(recovery.failure.as_ref().map(in_one_line));
+        if let Some(error) = &recovery.failure {
+            tell!("starling: {}", in_one_line(error));
+        }
         bail!(
             "the recovery is incomplete: {}. Remove the cause, keep the clients stopped, and repeat this \
              `starling backup recover` with --yes",

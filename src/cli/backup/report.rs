@@ -59,10 +59,10 @@ pub(super) async fn print(client: &Client, end: &RestoreEnd) -> std::io::Result<
     for (bucket, counts) in buckets.iter().filter(|(bucket, _)| !failed.contains_key(*bucket)) {
         output::write_line(&format!("{bucket}: {}", describe_counts(counts)))?;
     }
-    for (bucket, why) in failed {
+    for bucket in failed.keys() {
         // The batches that were under way have written an unknown number of keys, so count them in the cluster.
         let keys = describe_keys(client, bucket).await.unwrap_or_else(|_| "its keys".into());
-        output::write_line(&format!("{bucket}: FAILED, so {keys} may not be all: {why}"))?;
+        output::write_line(&format!("{bucket}: FAILED, with {keys} in the cluster"))?;
     }
     if !failed.is_empty() {
         let buckets = counted(failed.len() as u64, "bucket", "buckets");

@@ -1,7 +1,7 @@
 //! The folder of a dev cluster: a marker file, and a subfolder for each node.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{ErrorKind, Read as _, Seek as _, Write as _};
+use std::io::{Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
@@ -98,14 +98,29 @@ impl Folder {
         )
     }
 
-    /// Writes the nodes' folders and settings. With `fresh`, empties the folder first.
+    /// Writes the nodes' folders and settings. With `fresh`, deletes the earlier nodes first.
     pub(super) fn prepare(&mut self, plan: &Plan, fresh: bool) -> anyhow::Result<()> {
         if fresh {
-            empty(&self.path)?;
+            self.empty()?;
             self.marker.set_len(0).context("can't empty the folder's marker")?;
         }
         made_alike(&mut self.marker, plan, &self.path)?;
         plan.nodes().iter().try_for_each(|node| self.prepare_node(node, plan))
+    }
+
+    fn empty(&mut self) -> anyhow::Result<()> {
+        self.marker.rewind()?;
+        let made =
+            std::io::read_to_string(&self.marker).context("can't read the folder's marker")?;
+        let sites = toml::from_str::<Made>(&made).map(|made| made.sites).unwrap_or_default();
+        for site in sites.iter().map(|site| self.path.join(site.as_str())).filter(|it| it.is_dir())
+        {
+            remove_nodes(&site)?;
+            // This fails if the folder has other files.
+            drop(fs::remove_dir(site));
+        }
+        self.marker.rewind()?;
+        remove_nodes(&self.path)
     }
 
     fn node(&self, node: &NodePlan) -> PathBuf {
@@ -186,24 +201,24 @@ fn open_marker(path: &Path) -> anyhow::Result<File> {
     options.open(&path).with_context(|| format!("can't open {}", path.display()))
 }
 
-/// Deletes all in the folder except the marker, whose lock is held.
-fn empty(path: &Path) -> anyhow::Result<()> {
+fn is_node(name: &str) -> bool {
+    name.strip_prefix("node-").is_some_and(|number| number.parse::<u16>().is_ok())
+}
+
+/// Deletes the nodes' folders in `path`, and the notes about them. The user's own files stay.
+fn remove_nodes(path: &Path) -> anyhow::Result<()> {
     for entry in fs::read_dir(path)? {
         let entry = entry?;
-        if entry.file_name() == MARKER {
-            continue;
-        }
+        let name = entry.file_name();
         let path = entry.path();
-        let removed = match entry.file_type()?.is_dir() {
-            true => fs::remove_dir_all(&path),
-            false => fs::remove_file(&path),
+        let removed = if name == CONNECTED || name == ADDED {
+            fs::remove_file(&path)
+        } else if entry.file_type()?.is_dir() && name.to_str().is_some_and(is_node) {
+            fs::remove_dir_all(&path)
+        } else {
+            Ok(())
         };
-        match removed {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                return Err(error).with_context(|| format!("can't delete {}", path.display()));
-            }
-            _ => {}
-        }
+        removed.with_context(|| format!("can't delete {}", path.display()))?;
     }
     Ok(())
 }

@@ -53,7 +53,7 @@ pub(super) struct DevArgs {
     /// Where the nodes keep data, logs and process ids
     #[arg(long, value_name = "DIR", default_value = ".starling/dev")]
     data_dir: PathBuf,
-    /// Begin with empty nodes: delete what an earlier run left in DIR
+    /// Begin with empty nodes: delete the nodes of an earlier run in DIR
     #[arg(long)]
     fresh: bool,
     /// Add N nodes to the cluster that another `starling dev` runs in DIR, and wait until they have their data. They join

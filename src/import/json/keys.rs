@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, ensure};
 use serde::Deserialize;
 
 use super::bare_words;
@@ -37,10 +37,23 @@ impl From<ConsulKey> for Entry {
     }
 }
 
+/// Texts such as `1234` and `true` are valid base64 too, and would be stored as other bytes.
+fn refuse_plain_value(entry: &Entry) -> anyhow::Result<()> {
+    if entry.value.is_none() || entry.content_type.is_some() || entry.is_exported() {
+        return Ok(());
+    }
+    ensure!(
+        entry.body()?.is_none_or(|body| str::from_utf8(&body).is_ok()),
+        "its `value` is read as base64, which gives no text. Add `content_type` if that is meant, rename the field to \
+         `text`, or store the whole objects with --key key"
+    );
+    Ok(())
+}
+
 /// The entry that an object describes.
 pub(super) fn entry(text: &[u8]) -> anyhow::Result<Entry> {
     let error = match serde_json::from_slice::<Entry>(text) {
-        Ok(entry) => return Ok(entry),
+        Ok(entry) => return refuse_plain_value(&entry).map(|()| entry),
         Err(error) => error,
     };
     if let Ok(key) = serde_json::from_slice::<ConsulKey>(text) {

@@ -16,7 +16,10 @@ use super::keying::Keying;
 use super::place::Place;
 use super::reading::{Entries, FoundEntry};
 use super::source::Input;
+use starling_admin::dump::Entry;
 use starling_admin::errors::WrongUsage;
+
+pub(super) const HAS_KEYS: &str = "the file is an export, and has its own keys: leave out --key";
 
 /// Reads the entries of a JSON file. If `keying` names fields, each object is stored whole, under a key built from those
 /// fields. Otherwise each object must state a key and a value, as in an export.
@@ -43,6 +46,8 @@ fn entries_of(
     let entry = if keying.fields.is_empty() {
         keys::entry(text).map(|entry| FoundEntry::new(entry, place, text.len()))
     } else {
+        let is_exported = |it: Entry| it.is_exported() && it.content_type.is_some();
+        ensure!(!serde_json::from_slice(text).is_ok_and(is_exported), WrongUsage(HAS_KEYS.into()));
         documents::entry(text, keying, place)
     };
     if entry.is_err()

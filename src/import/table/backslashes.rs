@@ -11,6 +11,8 @@ pub enum Escape {
     CqlshNew,
     /// cqlsh under Python 3.9 or older, whose CSV writer puts them in quotes instead.
     CqlshOld,
+    /// Quotes and backslashes are ordinary characters, as in many files with tabs. Only the user can choose this.
+    Unquoted,
 }
 
 impl Escape {
@@ -24,6 +26,7 @@ impl Escape {
             [Self::CqlshNew] => Some("cqlsh-new"),
             [Self::CqlshOld] => Some("cqlsh-old"),
             [Self::CqlshNew, Self::CqlshOld] => Some("cqlsh"),
+            [Self::Unquoted] => Some("unquoted"),
             _ => None,
         }
     }
@@ -38,7 +41,7 @@ impl Escape {
         let fits = |needs_quotes: bool| quoted.is_some() == needs_quotes || inner.is_empty();
         match self {
             Self::Backslash if quoted.is_some() => unescape(inner, "\""),
-            Self::None | Self::Backslash => Some(read.to_owned()),
+            Self::None | Self::Backslash | Self::Unquoted => Some(read.to_owned()),
             Self::CqlshNew if fits(needs_quotes) => unescape(&unescape(inner, "\"")?, "nrtx"),
             Self::CqlshOld if fits(needs_quotes || inner.replace("\\\"", "").contains('\\')) => {
                 unescape(inner, "\"nrtx")

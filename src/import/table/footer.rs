@@ -48,8 +48,8 @@ pub(super) fn refuse(
         let ends_table = || last.iter().all(|it| profile.is_note(it, true) || has_total_label(it));
         if begins_with_total(&row, header) || (is_footer && ends_table()) {
             bail!(
-                "{} ({:?}) may be a total or a note. --skip-footer {} ends the table above it, and --skip-footer 0 \
-                 imports all rows",
+                "{} ({:?}) may be a total or a note. --skip-footer {} leaves out this row and all below it, and \
+                 --skip-footer 0 imports all rows",
                 row.place,
                 short(&row.names()),
                 last.len() + 1

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, anyhow, bail, ensure};
 
 use super::typed::{ColumnTypes, TableKind, TypedColumns};
-use super::{Header, MAX_SEARCHED, Row, Rows, footer, short, trim};
+use super::{Header, Row, Rows, footer, short, trim};
 use crate::keying::Keying;
 use crate::reading::{Entries, FoundEntry};
 use crate::{About, counted};
@@ -73,6 +73,14 @@ impl Layout {
         })
     }
 
+    /// Names the rows that are left out above and below the table.
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        let footer_rows = self.all_rows - self.data_rows;
+        let footer =
+            format!("--skip-footer leaves out {}", counted(footer_rows as u64, "row", "rows"));
+        self.header.note().into_iter().chain((footer_rows > 0).then_some(footer))
+    }
+
     /// Gives columns their types. `rows` are all rows of the file.
     ///
     /// # Errors
@@ -109,11 +117,12 @@ impl Layout {
         let layout = Arc::clone(self);
         Box::new(self.data(rows).enumerate().map(move |(number, row)| {
             let row = row?;
-            let rest = layout.all_rows.saturating_sub(number);
             let entry = layout.entry(&row).map_err(|error| {
-                if number == 0 || rest > MAX_SEARCHED {
+                // For an earlier row, that option would also leave out the good rows below.
+                if number == 0 || number + 1 < layout.data_rows {
                     return error;
                 }
+                let rest = layout.all_rows - number;
                 anyhow!("{error}. If the table ends above it, use --skip-footer {rest}")
             });
             entry.with_context(|| row.place.to_string())
@@ -136,7 +145,7 @@ impl Layout {
         let mut parts = Vec::new();
         for at in &self.header.keys_at {
             let part = self.text(row.cells.get(*at).unwrap_or_default());
-            ensure!(!trim(part).is_empty(), "it has no key");
+            ensure!(!trim(part).is_empty(), "it has no key: give it one, or remove it");
             let is_settled = self.spaces.is_some() || trim(part) == part;
             ensure!(is_settled, "the key {:?} has spaces around it; {CHOOSE_SPACES}", short(part));
             parts.push(part.to_owned());
@@ -158,7 +167,9 @@ impl Layout {
                     "{cell:?} stands in a column without a name: the row has more cells than the header. Quote \
                      cells that contain the separator; give R's write.table col.names = NA"
                 ),
-                None => bail!("{cell:?} stands in a column without a name"),
+                None => bail!(
+                    "{cell:?} stands in a column without a name: name the column, or remove it"
+                ),
             }
         }
         Ok(serde_json::to_string(&object)?)

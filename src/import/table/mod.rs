@@ -103,7 +103,10 @@ impl Header {
     fn check(&self) -> anyhow::Result<()> {
         let names: Vec<&str> = self.row.cells.iter().map(str::trim).collect();
         for (at, name) in names.iter().enumerate().filter(|(_, name)| !name.is_empty()) {
-            ensure!(!names[at + 1..].contains(name), "two columns have the name {name:?}");
+            ensure!(
+                !names[at + 1..].contains(name),
+                "two columns have the name {name:?}: rename one"
+            );
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use crate::text::Lines;
 pub(super) struct Records {
     reader: Reader<Recorded>,
     separator: char,
-    /// `None` while the dialect is unknown. No row is checked then.
+    /// `None` while the dialect is unknown, or if it has no quotes. No row is checked then.
     escape: Option<Escape>,
     lines: Lines,
 }
@@ -40,6 +40,8 @@ impl Records {
         // Titles and footers are narrower than the table, so its layout checks the widths.
         builder.delimiter(separator).flexible(true).has_headers(false);
         builder.escape(escape.filter(|it| *it != Escape::None).map(|_| b'\\'));
+        builder.quoting(escape != Some(Escape::Unquoted));
+        let escape = escape.filter(|it| *it != Escape::Unquoted);
         let reader = builder.from_reader(Recorded { input, bytes: VecDeque::new() });
         Self { reader, separator: separator.into(), escape, lines: Lines::default() }
     }
@@ -84,7 +86,7 @@ impl Records {
             );
             ensure!(
                 after.is_empty() || after.starts_with([self.separator, '\r', '\n']),
-                "the quotes that begin here do not end with the cell"
+                "the quotes that begin here do not end with the cell. If quotes are ordinary text, add --escape unquoted"
             );
             texts.push_field(&escape.text(written, cell, self.separator).with_context(|| {
                 let name = Escape::name_of(&[escape]).unwrap_or_default();

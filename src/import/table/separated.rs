@@ -22,8 +22,6 @@ const SEPARATORS: [u8; 4] = *b",;\t|";
 pub(crate) struct Table {
     written: Written,
     layout: Arc<Layout>,
-    /// A remark for the operator.
-    pub note: Option<String>,
 }
 
 /// A table that `export --format csv` has written.
@@ -50,7 +48,6 @@ impl Table {
         let (header, mut written) = find_header(text, about.keys)?;
         let escapes = if about.escapes.is_empty() { &Escape::ALL } else { about.escapes };
         written.escape = Some(written.dialect(escapes)?);
-        let note = header.note();
         let mut layout = Layout::of(header, written.rows()?, about)?;
         let kind = if written.separator == b',' {
             TableKind::WithCommas
@@ -58,7 +55,11 @@ impl Table {
             TableKind::WithOtherSeparator
         };
         layout.set_types(about.types, kind, written.rows()?)?;
-        Ok(Self { written, layout: Arc::new(layout), note })
+        Ok(Self { written, layout: Arc::new(layout) })
+    }
+
+    pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
+        self.layout.notes()
     }
 
     pub(crate) fn entries(&self) -> anyhow::Result<Entries> {

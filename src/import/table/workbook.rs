@@ -1,7 +1,9 @@
 //! Workbooks of Excel and LibreOffice.
 
 mod formatted;
+mod merged;
 mod number_format;
+mod results;
 
 use std::io::{Cursor, Read};
 use std::sync::Arc;
@@ -43,49 +45,38 @@ impl Sheet {
     /// # Errors
     /// No sheet has the key columns, or several do.
     pub(crate) fn open(source: &Source, about: &About<'_>) -> anyhow::Result<Self> {
-        let About { keys, types, .. } = *about;
+        let types = about.types;
         let mut bytes = Vec::new();
         source.read()?.read_to_end(&mut bytes).map_err(unreadable)?;
+        let bytes = Bytes::from(bytes);
         let mut workbook =
-            open_workbook_auto_from_rs(Cursor::new(Bytes::from(bytes))).map_err(|_| {
+            open_workbook_auto_from_rs(Cursor::new(bytes.clone())).map_err(|_| {
                 anyhow!(
                     "the file can't be read as a workbook: it may be cut off, or have a password. Save the sheet as CSV"
                 )
             })?;
-        let (mut found, mut others, mut first_rows) = (Vec::new(), Vec::new(), Vec::new());
-        for name in names(&workbook, about.sheet)? {
-            let cells = workbook.worksheet_range(&name);
-            let cells =
-                Arc::new(cells.with_context(|| format!("the sheet {name:?} can't be read"))?);
-            let first = first_of(rows(&cells));
-            match Header::find(&first, keys) {
-                Some(header) => found.push((name, cells, header)),
-                None if first.is_empty() => {}
-                None => {
-                    others.push(name);
-                    first_rows.extend(first);
-                }
-            }
-        }
-        if found.len() > 1 {
-            let names: Vec<String> = found.iter().map(|(name, ..)| format!("{name:?}")).collect();
-            let names = names.join(", ");
-            bail!(WrongUsage(format!(
-                "several sheets have such a column: name one with --sheet; there are {names}"
-            )));
-        }
-        let (name, mut cells, header) =
-            found.pop().ok_or_else(|| without_column(&first_rows, keys))?;
+        let ChosenSheet { name, mut cells, header, note } = choose(&mut workbook, about)?;
+        let merged = merged::below(&mut workbook, &name, line_of(header.row.place))?;
+        merged::fill(Arc::make_mut(&mut cells), &merged);
         let mut layout = Layout::of(header, rows(&cells), about)?;
-        for (position, code) in
-            read_codes(&mut workbook, &name, &cells, &layout, types.has_plain_numbers)?
-        {
-            Arc::make_mut(&mut cells).set_value(position, Data::String(code));
+        let data = data_rows(&layout, &cells)?;
+        if let Sheets::Xlsx(workbook) = &mut workbook {
+            let formulas =
+                workbook.worksheet_formula(&name).context("the formulas can't be read")?;
+            results::refuse_missing(&formulas, &cells, &data, results::are_uncomputed(&bytes))?;
+            let styles = workbook.worksheet_style(&name).context("the formats can't be read")?;
+            let numbers = formatted::numbers(&cells, &data, &layout);
+            let codes = formatted::codes(numbers, &styles, types.has_plain_numbers)?;
+            for (position, code) in codes {
+                Arc::make_mut(&mut cells).set_value(position, Data::String(code));
+            }
+            // Only the first row of a merged cell may have its format.
+            merged::fill(Arc::make_mut(&mut cells), &merged);
+        } else if !types.has_plain_numbers {
+            formatted::refuse_possible_codes(formatted::numbers(&cells, &data, &layout))?;
         }
         layout.set_types(types, TableKind::Workbook, rows(&cells))?;
-        let choice = (!others.is_empty())
-            .then(|| format!("importing the sheet {name:?}; no other has such a column"));
-        let notes = choice.into_iter().chain(layout.header.note()).collect();
+        let notes = note.into_iter().chain(layout.notes()).collect();
         Ok(Self { cells, layout: Arc::new(layout), notes })
     }
 
@@ -94,48 +85,42 @@ impl Sheet {
     }
 }
 
-fn read_codes(
-    workbook: &mut Sheets<Cursor<Bytes>>,
-    name: &str,
-    cells: &Arc<Range<Data>>,
-    layout: &Layout,
-    has_plain_numbers: bool,
-) -> anyhow::Result<formatted::Codes> {
-    let data = layout.data(rows(cells)).map(|row| Ok(u32::try_from(line_of(row?.place) - 1)?));
-    let data = data.collect::<anyhow::Result<Vec<_>>>()?;
-    let numbers = formatted::numbers(cells, &data, layout);
-    let Sheets::Xlsx(workbook) = workbook else {
-        if !has_plain_numbers {
-            formatted::refuse_possible_codes(numbers)?;
-        }
-        return Ok(Vec::new());
-    };
-    let formulas = workbook.worksheet_formula(name).context("the formulas can't be read")?;
-    refuse_missing_results(&formulas, cells, &data)?;
-    let styles = workbook.worksheet_style(name);
-    let styles =
-        styles.with_context(|| format!("the formats of the sheet {name:?} can't be read"))?;
-    formatted::codes(numbers, &styles, has_plain_numbers)
+/// The only sheet with the key columns.
+struct ChosenSheet {
+    name: String,
+    cells: Arc<Range<Data>>,
+    header: Header,
+    /// Names the sheet, if there are others.
+    note: Option<String>,
 }
 
-/// Libraries such as openpyxl save formulas without computing them. `data` has the sorted numbers of the data rows.
-fn refuse_missing_results(
-    formulas: &Range<String>,
-    cells: &Range<Data>,
-    data: &[u32],
-) -> anyhow::Result<()> {
-    let (top, left) = formulas.start().unwrap_or_default();
-    for (row, column, formula) in formulas.used_cells() {
-        let row = top + u32::try_from(row)?;
-        let result = cells.get_value((row, left + u32::try_from(column)?));
-        if matches!(result, None | Some(Data::Empty)) && data.binary_search(&row).is_ok() {
-            bail!(
-                "row {}: the formula ={formula} has no saved result; open the workbook in a spreadsheet, and save it",
-                row + 1
-            );
+fn choose(workbook: &mut Sheets<Cursor<Bytes>>, about: &About<'_>) -> anyhow::Result<ChosenSheet> {
+    let mut found = Vec::new();
+    let mut other_rows = Vec::new();
+    for name in names(workbook, about.sheet)? {
+        let cells = workbook.worksheet_range(&name);
+        let cells = Arc::new(cells.with_context(|| format!("the sheet {name:?} can't be read"))?);
+        let first = first_of(rows(&cells));
+        match Header::find(&first, about.keys) {
+            Some(header) => found.push(ChosenSheet { name, cells, header, note: None }),
+            None => other_rows.extend(first),
         }
     }
-    Ok(())
+    if found.len() > 1 {
+        let names: Vec<String> = found.iter().map(|sheet| format!("{:?}", sheet.name)).collect();
+        bail!(WrongUsage(format!(
+            "several sheets have such a column: name one with --sheet; there are {}",
+            names.join(", ")
+        )));
+    }
+    let sheet = found.pop().ok_or_else(|| without_column(&other_rows, about.keys))?;
+    let note = format!("importing the sheet {:?}; no other has such a column", sheet.name);
+    Ok(ChosenSheet { note: (!other_rows.is_empty()).then_some(note), ..sheet })
+}
+
+/// The sorted numbers of the rows with data, from 0.
+fn data_rows(layout: &Layout, cells: &Arc<Range<Data>>) -> anyhow::Result<Vec<u32>> {
+    layout.data(rows(cells)).map(|row| Ok(u32::try_from(line_of(row?.place) - 1)?)).collect()
 }
 
 /// The sheets to look at.

@@ -65,7 +65,7 @@ async fn joined_and_cut_exports_from_stdin_are_checked_before_the_first_write() 
         ("head -c -1 4", "--partial"),
         ("head -c 30 1", "cut off"),
         ("gzip <1 | head -c -4", "cut off"),
-        ("true", "the file is empty"),
+        ("true", "stdin is empty"),
         ("gzip </dev/null", "the file is empty"),
     ] {
         let refused = shell.fails(&format!("{input} | starling import copy")).await;
@@ -169,6 +169,59 @@ async fn a_formula_without_a_saved_result_is_refused() {
     let workbook = include_bytes!("../../fixtures/formula.xlsx");
     node.refuses(workbook, "", &["row 3: the formula =B3*2 has no saved result"]).await;
     assert_eq!(node.takes(workbook, "--skip-footer 1").await.row("a")["double"], "");
+    let with_zeros = include_bytes!("../../fixtures/uncomputed.xlsx");
+    node.refuses(with_zeros, "", &["row 2: the formula =B2*1.19 has no saved result"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_row_of_a_merged_cell_gets_its_value() {
+    let mut node = Importer::start().await;
+    let imported = node.takes(include_bytes!("../../fixtures/merged.xlsx"), "--number price").await;
+    let prices = ["a-s", "a-m", "a-l"].map(|key| imported.row(key)["price"].clone());
+    assert_eq!(json!(prices), json!([9.9, 9.9, 12.5]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_advice_drops_good_rows_and_no_row_is_left_out_silently() {
+    let mut node = Importer::start().await;
+    let table = "id,n\na,1\n,2\nc,3\nd,4\n";
+    let refused = node.import(1, table, &by_id("")).await;
+    assert!(!refused.stderr.contains("--skip-footer"), "{}", refused.stderr);
+    node.takes(table, "--skip-footer 3").await.assert_says("leaves out 3 rows");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damaged_ids_and_bare_quotes_need_an_option() {
+    let mut node = Importer::start().await;
+    node.refuses("id,n\n4.00638E+12,1\n", "", &["4.00638E+12", "--keys-as-written"]).await;
+    let titles = "id\ttitle\na\t\"Heroes\" by Bowie\n";
+    node.refuses(titles, "", &["--escape unquoted"]).await;
+    let imported = node.takes(titles, "--escape unquoted").await;
+    assert_eq!(imported.row("a")["title"], "\"Heroes\" by Bowie");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_mistaken_format_stores_other_values() {
+    let shell = NodeShell::start().await;
+    shell.ok("starling put b k v").await;
+    for format in ["ndjson", "json", "csv"] {
+        let line = format!("starling export b --format {format} | starling import c --key key");
+        assert!(shell.fails(&line).await.contains("leave out --key"), "{format}");
+    }
+    let plain = r#"starling import c <<<'{"key": "pin", "value": "1234"}'"#;
+    assert!(shell.fails(plain).await.contains("read as base64"));
+    assert_eq!(shell.ok("starling list c").await, "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_import_says_how_the_ttl_of_its_bucket_applies() {
+    let shell = NodeShell::start().await;
+    shell.ok("starling put b k v; starling bucket set c --ttl 1h").await;
+    assert!(shell.ok("starling export b | starling import c 2>&1").await.contains("apply-ttl c"));
+    let rows = "printf 'id,until\\na,\\nb,2034-01-01 10:00:00.000+0100\\n'";
+    let told = shell.ok(&format!("{rows} | starling import c --key id --expires until 2>&1")).await;
+    assert!(told.contains("expire in 1h"), "{told}");
+    assert!(shell.ok("starling get c b --json").await.contains("2034-01-01T0"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -137,9 +137,10 @@ pub(crate) async fn of_change(
 fn of_new_ttl(bucket: &Bucket, old: Option<Ttl>, new: Option<Ttl>) -> String {
     let is_longer = old.is_some_and(|old| new.is_none_or(|new| new.ms() > old.ms()));
     let flag = if is_longer { " --extend" } else { "" };
+    let effect = if new.is_some() { "applies the new ttl to them" } else { "removes it" };
     format!(
         "the keys that are stored in {bucket} keep their old expiry, also when they are edited. \
-         `starling bucket apply-ttl {bucket}{flag}` applies the new ttl to them"
+         `starling bucket apply-ttl {bucket}{flag}` {effect}"
     )
 }
 

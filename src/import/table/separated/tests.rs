@@ -104,7 +104,7 @@ fn invalid_rows_are_rejected_with_their_line() {
         ("name\na\n", "there is no column \"id\"; there are name"),
         (
             "id,name\n1,a\n,b\n",
-            "line 3: it has no key. If the table ends above it, use --skip-footer 1",
+            "line 3: it has no key: give it one, or remove it. If the table ends above it, use --skip-footer 1",
         ),
         ("id,a,a\n1,2,3\n", "two columns have the name \"a\""),
         ("id,a,\n1,2,3\n", "line 2: \"3\" stands in a column without a name"),

@@ -112,8 +112,8 @@ pub fn node_down(facts: &Facts) -> Option<Finding> {
     );
     let finding = finding.advise(
         "Its disk is lost",
-        "On its machine, with its usual settings. This empties its data directory, so first read its log, and keep \
-         a copy of what is left. The others fill it again. A node that joined by invitation needs \
+        "Start it on its machine with its usual settings and --rebuild. That empties its data directory, so first read \
+         its log, and keep a copy of what is left. The others fill it again. A node that joined by invitation needs \
          a new invitation instead of --rebuild.",
         Some("starling server --rebuild".into()),
     );

@@ -104,6 +104,8 @@ async fn a_backup_replaces_a_history_that_breaks_off_before_it() {
     assert!(told.contains("missing files") && told.contains("--without-history"), "{told}");
     new.backup(0, "restore --without-history").await;
     assert_eq!(new.values("b").await, json!({"k": 1}));
+    let (states, _) = new.backup(4, "recover --yes").await;
+    assert!(states.contains("b: LACKS its writes since the backup"), "{states}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -239,7 +241,7 @@ async fn a_recovery_goes_on_after_a_failed_bucket_and_shows_the_state_of_each() 
     new.put("shop/early", json!({"mail": "a"})).await;
     let (states, told) = new.backup(1, "recover --yes").await;
     assert_eq!(new.values("invoices").await, json!({"k": {"mail": "a"}}));
-    for state in ["fine: 1 key\n", "invoices: 1 key\n", "shop: FAILED, so its 2 keys"] {
+    for state in ["fine: 1 key\n", "invoices: 1 key\n", "shop: FAILED, with its 2 keys"] {
         assert!(states.contains(state), "{states}");
     }
     assert!(told.contains("`starling backup recover` with --yes"), "{told}");
@@ -263,4 +265,20 @@ async fn a_recovery_without_any_sound_history_does_not_end_as_whole() {
     let new = Site { target: old.target.clone(), ..Site::start(1, &[]).await };
     let (states, _) = new.backup(4, "recover --partial").await;
     assert!(states.contains("damaged: LEFT OUT") && states.contains("plain: 1 key"), "{states}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bucket_of_another_kind_stops_no_other_history() {
+    let old = Site::start(1, &["exact --exact true", "fine"]).await;
+    for bucket in ["exact", "fine"] {
+        old.put(&format!("{bucket}/k"), json!(1)).await;
+        old.moment(bucket).await;
+    }
+    let new = Site { target: old.target.clone(), ..Site::start(1, &[]).await };
+    new.put("exact/early", json!(2)).await;
+    let (states, told) = new.backup(1, "recover --yes").await;
+    assert!(states.contains("exact: FAILED") && !states.contains("earlier run"), "{states}");
+    assert!(told.contains("starling export exact"), "{told}");
+    assert_eq!(new.values("fine").await, json!({"k": 1}));
+    assert_eq!(new.values("exact").await, json!({"early": 2}));
 }

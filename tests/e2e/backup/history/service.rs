@@ -81,7 +81,8 @@ async fn one_service_protects_a_cluster_and_one_command_brings_it_back() {
     new.put("followed/early", json!(3)).await;
     new.put("plain/early", json!(3)).await;
     assert!(new.backup(1, "recover").await.1.contains("add --yes"));
-    new.backup(0, "recover --yes").await;
+    let (_, told) = new.backup(4, "recover --yes").await;
+    assert!(told.contains(r#"key "early" of plain keeps"#), "{told}");
     assert_eq!(
         [new.values("plain").await, new.values("followed").await],
         [json!({"k": 1, "early": 3}), json!({"k": 2, "early": 3})]
