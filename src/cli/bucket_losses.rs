@@ -60,18 +60,25 @@ fn of_stored_keys(
         losses
             .push(format!("keep only the newest value of each key of {bucket} that has siblings"));
     }
-    let is_weaker = |old: &LevelView, new: Option<Option<Level>>| {
-        let is_majority = |level: Level| level.clamped(copies) > copies / 2;
-        Level::parse(&old.to_string()).is_ok_and(is_majority)
-            && new.flatten().is_some_and(|new| !is_majority(new))
-    };
-    let becomes_sloppy = !before.sloppy && patch.sloppy == Some(Some(true));
-    if is_weaker(&before.r, patch.r) || is_weaker(&before.w, patch.w) || becomes_sloppy {
+    if has_quorums(before, &BucketPatch::default()) && !has_quorums(before, patch) {
         losses.push(format!(
             "serve {bucket} without a quorum of its replicas, so reads can miss writes"
         ));
     }
     losses
+}
+
+/// Whether after a patch, a write needs a majority, and each read meets one of its replicas.
+fn has_quorums(before: &BucketView<String>, patch: &BucketPatch) -> bool {
+    let n = patch.n.flatten().or(before.next_n).unwrap_or(before.n);
+    let replicas = |old: &LevelView, new: Option<Option<Level>>| {
+        let level = new.flatten().or_else(|| Level::parse(&old.to_string()).ok());
+        level.unwrap_or(Level::Quorum).clamped(n)
+    };
+    let read = replicas(&before.r, patch.r);
+    let written = replicas(&before.w, patch.w);
+    let is_sloppy = patch.sloppy.flatten().unwrap_or(before.sloppy);
+    !is_sloppy && written > n / 2 && read > n - written
 }
 
 /// The action for which a reset needs consent. `None` if the bucket has no properties of its own.

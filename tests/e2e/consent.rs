@@ -35,7 +35,7 @@ async fn properties_that_remove_copies_or_guarantees_need_consent() {
     refuses(&shell, "bucket reset b", "drops the index by-name").await;
     refuses(&shell, "bucket reset b", "ends its history").await;
 
-    shell.ok("starling bucket set b --n 3 --changes true --resolve siblings --w all").await;
+    shell.ok("starling bucket set b --n 3 --changes true --resolve siblings --r one --w all").await;
     shell.ok("starling bucket reset unused; starling index drop b by-name").await;
     shell.ok("starling bucket reset b --yes").await;
     assert_eq!(properties(&shell, "b").await["changes"], false);

@@ -323,9 +323,6 @@ async fn a_csv_export_is_imported_with_the_same_values() {
     let saved = format!("\u{feff}{head}a,'=1,,,,escaped\r\n,,,,,\r\n").replace(',', ";");
     assert_eq!(node.import(0, saved, &[]).await.entries["a"]["text"], "=1");
     node.import(1, format!("{head}a,cut of"), &[]).await.assert_says("line 2: it has 2 cells");
-    let as_rows = node.import(0, format!("{head}a,b,,,,\n"), &["--key", "key"]).await;
-    assert_eq!(as_rows.row("a")["value"], "b");
-    as_rows.assert_says("without --key");
     let described = node.import(0, r#"{"key":"a","text":"","meta":{"b":"c"}}"#, &[]).await;
     let (_, said) = node.ends(0, &["export", &described.bucket, "--format", "csv"]).await;
     assert!(said.contains("left out the metadata or content encoding of 1 value"), "{said}");

@@ -128,7 +128,8 @@ fn times_of(moments: &BTreeMap<Bucket, Mark>) -> BTreeMap<&Bucket, Value> {
 }
 
 fn warn_of_no_keys(args: &RestoreOptions, origin: &str, restored: &Restored) {
-    let (present, expired) = (restored.sum(|it| it.present), restored.sum(|it| it.expired));
+    let present = restored.sum(|it| it.present);
+    let expired = restored.sum(|it| it.expired);
     // The other shares, the histories or an earlier run may have all buckets.
     let has_no_part = (args.only.is_some() || args.without_history || args.at.is_some())
         && restored.buckets.is_empty();

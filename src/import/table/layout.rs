@@ -15,7 +15,7 @@ use starling_admin::errors::WrongUsage;
 const CHOOSE_SPACES: &str =
     "--spaces trim removes the spaces around all cells, and --spaces keep stores them";
 
-/// What happens to spaces around cells. Without a choice they are kept, but refused in column names and keys.
+/// The handling of spaces around cells. Without a choice they are kept, but refused in column names and keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spaces {
     Keep,

@@ -118,7 +118,8 @@ impl FakeS3 {
 
     fn list(&self, prefix: &str) -> String {
         let row = |(key, body): (&String, &Bytes)| {
-            let (size, date) = (body.len(), "2026-01-01T00:00:00Z");
+            let size = body.len();
+            let date = "2026-01-01T00:00:00Z";
             format!(
                 "<Contents><Key>{key}</Key><Size>{size}</Size><LastModified>{date}</LastModified></Contents>"
             )
@@ -132,7 +133,8 @@ impl FakeS3 {
 /// Serves the bucket on loopback, and returns a shell whose commands use it.
 async fn serve(s3: &Arc<Mutex<FakeS3>>, shell: Shell) -> Shell {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let (url, s3) = (format!("http://{}", listener.local_addr().expect("bound")), Arc::clone(s3));
+    let url = format!("http://{}", listener.local_addr().expect("bound"));
+    let s3 = Arc::clone(s3);
     let handler = move |head: Parts, body: Bytes| {
         let mut s3 = s3.lock().expect("not poisoned");
         let (status, body) = s3.respond(&head, body);
@@ -157,7 +159,8 @@ async fn backups_outlast_throttling_suit_each_server_and_are_deleted_from_a_full
     };
     let first = create().await;
     change(|s3| (s3.needs_checksums, s3.refuses_checksums) = (false, true));
-    let (second, third) = (create().await, create().await);
+    let second = create().await;
+    let third = create().await;
     assert_eq!(
         shell.json("backup delete s3://shop/db --keep 2 --yes").await["deleted"],
         Value::from([first.clone()])
