@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::exit::Outcome;
 use super::level;
 use super::readable::{self, ExportFormat};
+use super::replacement::Replacement;
 use super::terminal;
 use crate::client::NodeArgs;
 use crate::output::{TerminalSafe, tell};
@@ -86,39 +87,69 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
         let all = Pages::new(client.clone(), &args.bucket, args.consistency);
         all.unrepaired().with("prefix", args.prefix.as_deref())
     };
-    if let Some(path) = path.filter(|_| args.fresh) {
+    let has_content = |path: &&Path| path.metadata().is_ok_and(|it| it.len() > EMPTY_EXPORT_BYTES);
+    let replaced = path.filter(|_| args.fresh).filter(has_content);
+    if let Some(path) = replaced {
         refuse_emptying(path, keys()).await?;
     }
     let pages = keys().with("values", Some("true".as_ref()));
     let bar = ProgressBar::new_spinner();
     bar.set_style(ProgressStyle::with_template("{spinner} {msg}").expect("a valid template"));
-    if args.format != ExportFormat::Ndjson {
-        let mut rows = (args.format == ExportFormat::Csv).then(|| CsvRows::new(args.raw));
-        let written = readable::export(pages, rows.as_mut(), (path, args.fresh), &bar).await;
-        bar.finish_and_clear();
-        let keys = written?;
-        for note in rows.iter().flat_map(CsvRows::notes) {
-            tell!("starling: {note}");
-        }
-        tell!("starling: exported {}", describe_keys(keys));
-        return Ok(Outcome::Done);
-    }
-    let (mut output, next) = output_for(path, args.fresh)?;
-    if next.is_some() {
-        tell!("starling: resuming the interrupted export");
-    }
-    let written = write_all(pages.from(next), &mut output, &bar).await;
+    let written = match replaced {
+        _ if args.format != ExportFormat::Ndjson => write_readable(&args, path, pages, &bar).await,
+        Some(path) => replace(path, pages, &bar).await,
+        None => write_resumable(path, args.fresh, pages, &bar).await,
+    };
     bar.finish_and_clear();
-    written?;
-    tell!("starling: exported {}", output.describe());
+    tell!("starling: exported {}", written?);
     Ok(Outcome::Done)
+}
+
+/// Returns a description of the exported keys, as the next two functions do.
+async fn write_readable(
+    args: &ExportArgs,
+    path: Option<&Path>,
+    pages: Pages,
+    bar: &ProgressBar,
+) -> anyhow::Result<String> {
+    let mut rows = (args.format == ExportFormat::Csv).then(|| CsvRows::new(args.raw));
+    let keys = readable::export(pages, rows.as_mut(), (path, args.fresh), bar).await?;
+    for note in rows.iter().flat_map(CsvRows::notes) {
+        bar.suspend(|| tell!("starling: {note}"));
+    }
+    Ok(describe_keys(keys))
+}
+
+async fn replace(path: &Path, pages: Pages, bar: &ProgressBar) -> anyhow::Result<String> {
+    let failed = || format!("can't write to {}", path.display());
+    let replacement = Replacement::begin(path).with_context(failed)?;
+    let mut output = Output::new(Box::new(replacement.writer()?), None);
+    write_all(pages, &mut output, bar).await?;
+    replacement.finish().with_context(failed)?;
+    Ok(output.describe())
+}
+
+async fn write_resumable(
+    path: Option<&Path>,
+    is_fresh: bool,
+    pages: Pages,
+    bar: &ProgressBar,
+) -> anyhow::Result<String> {
+    let (mut output, next) = output_for(path, is_fresh)?;
+    if next.is_none() {
+        write_all(pages, &mut output, bar).await?;
+        return Ok(output.describe());
+    }
+    tell!("starling: resuming the interrupted export");
+    let written = write_all(pages.from(next), &mut output, bar).await;
+    written.context("to begin again, or if the file has the export of other keys, add --fresh")?;
+    Ok(format!("{}, in addition to those of the earlier run", output.describe()))
 }
 
 /// A mistyped bucket or prefix must not replace a good export with an empty one.
 async fn refuse_emptying(path: &Path, keys: Pages) -> anyhow::Result<()> {
-    let has_content = path.metadata().is_ok_and(|found| found.len() > EMPTY_EXPORT_BYTES);
     ensure!(
-        !has_content || keys.has_keys().await?,
+        keys.has_keys().await?,
         "there are no keys to export, so {} stays as it is. Check the bucket's name and --prefix, or delete that file",
         path.display()
     );
@@ -267,8 +298,7 @@ fn open(path: &Path, is_fresh: bool) -> anyhow::Result<ExportFile> {
         }
     }
     // Keys without a mark may be a part that somebody has taken from an export.
-    let why =
-        "it exists, and is no interrupted export; name another file, or overwrite it with --fresh";
+    let why = "it exists, and is not an interrupted export; name another file, or overwrite it with --fresh";
     ensure!(next.is_some() || at == 0, WrongUsage(why.into()));
     Ok(ExportFile { file, next, end })
 }

@@ -44,6 +44,7 @@ mod node_signals;
 mod output;
 mod put;
 mod readable;
+mod replacement;
 mod server;
 pub mod signals;
 mod site;

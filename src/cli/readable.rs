@@ -1,7 +1,7 @@
 //! Entries for people: `export --format json` and `--format csv`, and short forms for reports.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Seek as _, Write, stdout};
+use std::io::{BufWriter, Write, stdout};
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -10,11 +10,10 @@ use indicatif::{HumanCount, ProgressBar};
 use serde::de::IgnoredAny;
 
 use crate::output::TerminalSafe;
-use crate::terminal;
+use crate::replacement::Replacement;
 use starling_admin::dump::Entry;
 use starling_admin::errors::WrongUsage;
 use starling_admin::pages::{MAX_KEYS, Pages};
-use starling_admin::private;
 use starling_import::csv_export::{self, CsvRows};
 
 /// The form of an export.
@@ -49,26 +48,10 @@ pub(super) async fn export(
         }
         _ => {}
     }
-    // A rename would replace the link itself. It may be /dev/stdout, whose file the shell holds open.
-    if path.is_symlink() {
-        let mut whole = tempfile::tempfile().context("can't create a temporary file")?;
-        let keys = write_all(pages, rows, &mut whole, bar).await?;
-        return copy_through_link(whole, path).with_context(failed).map(|()| keys);
-    }
-    let mut file =
-        tempfile::NamedTempFile::new_in(path.with_file_name(".")).with_context(failed)?;
-    let keys = write_all(pages, rows, &mut file, bar).await?;
-    file.as_file().sync_data().with_context(failed)?;
-    file.persist(path).with_context(failed)?;
+    let replacement = Replacement::begin(path).with_context(failed)?;
+    let keys = write_all(pages, rows, replacement.writer()?, bar).await?;
+    replacement.finish().with_context(failed)?;
     Ok(keys)
-}
-
-fn copy_through_link(mut whole: File, path: &Path) -> io::Result<()> {
-    let mut file = private::file_options().truncate(true).open(path)?;
-    private::restrict(&file, path, &terminal::progress())?;
-    whole.rewind()?;
-    io::copy(&mut whole, &mut file)?;
-    file.sync_data()
 }
 
 async fn write_all(

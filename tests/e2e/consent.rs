@@ -103,7 +103,10 @@ async fn an_export_replaces_no_file_by_mistake() {
         let mistyped = format!("starling export usres all --format {format} --fresh");
         assert!(shell.fails(&mistyped).await.contains("no keys to export"));
     }
+    shell.ok("head -c 5000 /dev/zero | starling put users large").await;
+    shell.fails("trap '' XFSZ; ulimit -f 2; starling export users all --fresh").await;
     assert_eq!(shell.ok("cat all part").await, before);
+    assert_eq!(shell.ok("starling export users all --fresh; wc -l <all").await.trim(), "3");
     shell.ok("starling export empty none; starling export empty none --fresh").await;
 }
 

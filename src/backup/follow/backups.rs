@@ -61,7 +61,7 @@ impl Follower<'_> {
         let finishing = async {
             verify(self.target, Some(&created.name), JOBS).await?.check(None)?;
             note_backup(&nodes.client()?).await?;
-            let keep = self.retention().await?;
+            let keep = self.target_retention().await?;
             let older = outdated(self.target, &self.cluster.id, Schedule { every, keep }).await?;
             if !older.is_empty() {
                 delete(self.target, &older).await?;

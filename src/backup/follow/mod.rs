@@ -243,11 +243,17 @@ impl<'a> Follower<'a> {
         std::future::pending().await
     }
 
-    /// The retention for a deletion that begins now.
-    async fn retention(&self) -> anyhow::Result<Ttl> {
+    /// The retention of backups, for a deletion that begins now.
+    async fn target_retention(&self) -> anyhow::Result<Ttl> {
         self.claims.refuse_vanished()?;
-        let keep = retention::settle(self.target, self.options).await?;
+        retention::settle(self.target, self.options).await
+    }
+
+    /// The retention of this follower's histories, for a deletion that begins now.
+    async fn retention(&self) -> anyhow::Result<Ttl> {
+        let remembered = self.target_retention().await?;
         let asked = self.options.keep;
+        let keep = if self.options.may_shorten { asked } else { remembered };
         if self.keep.replace(keep) != keep && keep.ms() > asked.ms() {
             let warning = format!(
                 "warning: {} was recorded with a longer retention, so the recorder keeps {keep} and not {asked}. Start it \

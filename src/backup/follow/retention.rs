@@ -19,13 +19,13 @@ struct Retention {
 
 impl Sealed for Retention {}
 
-/// Returns the retention that a follower has to use, and stores it in the target. Call it before each deletion, because
-/// the target may have been swapped, or another follower may have raised it.
+/// Returns the target's retention, after a follower's options have changed it. Call it before each deletion, because the
+/// target may have been swapped, or another follower may have raised it.
 pub async fn settle(target: &BackupTarget, options: &FollowOptions) -> anyhow::Result<Ttl> {
     let asked = options.keep;
     let stored = target.read::<Retention>(&PATH.into()).await?.sound().map(|it| it.keep);
     let remembered = match stored {
-        // Consent for some buckets must not shorten the histories of the others.
+        // Consent for some buckets must not shorten the histories of the others, or the backups.
         _ if options.may_shorten && options.bucket.is_empty() => asked,
         Some(stored) if stored.ms() >= asked.ms() => stored,
         Some(_) => asked,
@@ -35,7 +35,7 @@ pub async fn settle(target: &BackupTarget, options: &FollowOptions) -> anyhow::R
         // A full target takes no upload, and needs its deletions most. The next call tries again.
         drop(target.write(&PATH.into(), &Retention { keep: remembered }).await);
     }
-    Ok(if options.may_shorten { asked } else { remembered })
+    Ok(remembered)
 }
 
 /// The retention of a target that has stored none: `asked`, unless a history was evidently kept for longer.

@@ -345,7 +345,7 @@ async fn the_target_remembers_the_longest_retention_until_all_buckets_get_a_shor
     let target = target();
     assert_eq!(settled(&target, "30d", false, &[]).await, "30d");
     assert_eq!(settled(&target, "90d", true, &["b"]).await, "90d");
-    assert_eq!(settled(&target, "1d", true, &["c"]).await, "1d");
+    assert_eq!(settled(&target, "1d", true, &["c"]).await, "90d");
     assert_eq!(settled(&target, "7d", false, &[]).await, "90d");
     assert_eq!(settled(&target, "3d", true, &[]).await, "3d");
     assert_eq!(settled(&target, "1d", false, &["b"]).await, "3d");

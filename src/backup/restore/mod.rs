@@ -312,12 +312,12 @@ impl Restoring<'_> {
             );
         }
         outcome?;
-        let stage = if counts.lacking() > 0 {
-            RestoreStage::LacksKeys
-        } else {
+        if counts.lacking() == 0 {
             job.properties.finish(&self.client, &job.destination).await?;
-            RestoreStage::Finished
-        };
+        }
+        // A repeated recovery has to name the differing keys again.
+        let is_whole = counts.lacking() == 0 && !(self.options.is_recovery && counts.differing > 0);
+        let stage = if is_whole { RestoreStage::Finished } else { RestoreStage::LacksKeys };
         workspace.advance(&job.source, &BucketProgress::Restore { stage, last_drop: drop_before })
     }
 

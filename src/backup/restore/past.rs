@@ -220,8 +220,12 @@ async fn find<'a>(
         match Omission::of(&timeline, at_ms, backup) {
             Some(why) if options.part.bucket.is_none() => {
                 let cause = why.describe(&timeline);
-                let subject = if options.is_recovery { "the history of " } else { "" };
-                note!(target, "{subject}{bucket} is left out, because {cause}");
+                let state = if options.is_recovery {
+                    "does not come from a history"
+                } else {
+                    "is left out"
+                };
+                note!(target, "{bucket} {state}, because {cause}");
                 // A recovery takes an outdated bucket from the backup. One that the backup lacks was only temporary.
                 let is_saved = backup.is_none_or(|it| it.buckets.contains(&bucket));
                 if !options.is_recovery || (matches!(why, Omission::Ended) && is_saved) {
@@ -229,7 +233,7 @@ async fn find<'a>(
                 } else if matches!(why, Omission::Outdated(_)) && timeline.is_broken {
                     left_out.insert(
                         bucket,
-                        format!("LACKS its writes since the backup, because {cause}"),
+                        format!("LACKS all writes since the backup, because {cause}"),
                     );
                 }
                 continue;
@@ -353,9 +357,9 @@ impl Restoring<'_> {
                 saved.own.unwrap_or(saved.defaults)
             ),
             "{destination} has keys, and differs from the saved bucket in exact, documents or \
-             group_by. To keep both its old and its new keys, \
+             group_by. To restore it and keep its present values, \
              let each of these steps succeed before the next one: 1. Stop its clients. 2. Run `starling export {destination} {file}`. \
-             3. Run `starling bucket drop {destination} --yes`. 4. Run this command again, without --dry-run. \
+             3. Run `starling bucket drop {destination} --yes`. 4. Run this command again, without any --dry-run. \
              5. Run `starling import {destination} {file}`, whose values replace restored ones. If it refuses keys, import the file into an unused bucket, correct them \
              there, and export that one. 6. Start the clients"
         );

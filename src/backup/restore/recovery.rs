@@ -24,6 +24,8 @@ pub struct Recovery {
     pub ends: Vec<RestoreEnd>,
     /// The buckets that are missing, or older than their histories.
     pub left_out: LeftOut,
+    /// The target has or had backups, but has none of the lost cluster.
+    pub lacks_backup: bool,
     /// The failure of a step after the histories.
     pub failure: Option<anyhow::Error>,
 }
@@ -43,6 +45,7 @@ pub async fn recover(
     let own: ClusterView = client.get_patiently("/v1/cluster").await?;
     let cluster = choose_cluster(target, options.cluster.as_deref(), &own.cluster_id).await?;
     let backup = target.latest_complete(&cluster).await?;
+    let lacks_backup = backup.is_none() && target.expects_backups().await?;
     let mut past = PastEnd::default();
     if target.histories().await?.iter().any(|history| history.cluster == cluster) {
         let options = RestoreOptions {
@@ -54,8 +57,12 @@ pub async fn recover(
         past =
             past::restore(target, client.clone(), &options, TimeArg::Latest, &mut approve).await?;
     }
-    let mut recovery =
-        Recovery { ends: Vec::from_iter(past.end), left_out: past.left_out, failure: None };
+    let mut recovery = Recovery {
+        ends: Vec::from_iter(past.end),
+        left_out: past.left_out,
+        lacks_backup,
+        failure: None,
+    };
     match backup {
         Some((name, _)) => {
             let options = RestoreOptions {

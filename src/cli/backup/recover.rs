@@ -15,7 +15,8 @@ use crate::output::{self, tell};
 use starling_admin::client::Client;
 use starling_admin::errors::in_one_line;
 use starling_backup::contents::BackupPart;
-use starling_backup::restore::{Recovery, RestoreOptions, RestorePlan, recover};
+use starling_backup::properties;
+use starling_backup::restore::{BucketJob, Recovery, RestoreOptions, RestorePlan, recover};
 use starling_types::NodeId;
 
 #[derive(Args, Debug)]
@@ -38,7 +39,7 @@ pub(crate) struct RecoverBackupArgs {
     #[arg(long)]
     accept_loss: bool,
 
-    /// Go on although buckets have keys. Their values stay, and the missing keys are added
+    /// Go on although buckets have keys or other properties. Their values stay, the missing keys are added, and the saved properties are set
     #[arg(long)]
     yes: bool,
 
@@ -77,13 +78,9 @@ pub(super) async fn run(args: RecoverBackupArgs) -> anyhow::Result<Outcome> {
         if args.dry_run && !args.json {
             preview(introduction, jobs)?;
         }
-        let used = jobs.iter().filter(|job| job.holds_keys && !job.continues);
-        let used = Vec::from_iter(used.map(|job| job.destination.as_str())).join(", ");
-        ensure!(
-            used.is_empty() || args.yes || args.dry_run,
-            "there are keys in {used}. Stop the clients, and add --yes: these keys \
-             stay, and the others are restored"
-        );
+        if !args.dry_run {
+            check_unused(jobs, args.yes)?;
+        }
         Ok(!args.dry_run)
     };
     let recovery =
@@ -99,6 +96,26 @@ pub(super) async fn run(args: RecoverBackupArgs) -> anyhow::Result<Outcome> {
     conclude(&RestoreOptions { without_history: true, only_missing: false, ..options }, recovery)
 }
 
+/// Fails if buckets have keys or other properties, unless the user has agreed.
+fn check_unused(jobs: &[BucketJob], has_consent: bool) -> anyhow::Result<()> {
+    let used = jobs.iter().filter(|job| job.holds_keys && !job.continues);
+    let used = Vec::from_iter(used.map(|job| job.destination.as_str())).join(", ");
+    ensure!(
+        used.is_empty() || has_consent,
+        "there are keys in {used}. Stop the clients, and add --yes: these keys stay, and the others are restored"
+    );
+    for job in jobs.iter().filter(|job| job.replaces()) {
+        let bucket = &job.destination;
+        let saved = properties::describe(&job.properties.changes);
+        ensure!(
+            has_consent,
+            "{bucket} has other properties than the saved ones. Add --yes to set {saved}"
+        );
+        tell!("starling: {bucket} gets its saved properties: {saved}");
+    }
+    Ok(())
+}
+
 async fn print(client: &Client, recovery: &Recovery) -> std::io::Result<()> {
     for end in &recovery.ends {
         report::print(client, end).await?;
@@ -111,7 +128,7 @@ async fn print(client: &Client, recovery: &Recovery) -> std::io::Result<()> {
 
 /// Fails with all causes, unless every restore has ended.
 fn conclude(options: &RestoreOptions, recovery: Recovery) -> anyhow::Result<Outcome> {
-    let mut is_whole = recovery.left_out.is_empty();
+    let mut is_whole = recovery.left_out.is_empty() && !recovery.lacks_backup;
     let mut failures = Vec::new();
     for end in recovery.ends {
         let failed = &end.restored.failed;

@@ -89,7 +89,11 @@ fn rows_know_their_lines() {
 
 #[test]
 fn invalid_rows_are_rejected_with_their_line() {
-    let quotes = |line| format!("line {line}: the quotes that begin here do not end with the cell");
+    let quotes = |line| {
+        format!(
+            "line {line}: the quotes that begin here do not end with the cell. If quotes are ordinary text, add --escape unquoted"
+        )
+    };
     for (table, why) in [
         (
             "id,a\n1,b\n2,\"c\n3,d\n",
@@ -106,8 +110,11 @@ fn invalid_rows_are_rejected_with_their_line() {
             "id,name\n1,a\n,b\n",
             "line 3: it has no key: give it one, or remove it. If the table ends above it, use --skip-footer 1",
         ),
-        ("id,a,a\n1,2,3\n", "two columns have the name \"a\""),
-        ("id,a,\n1,2,3\n", "line 2: \"3\" stands in a column without a name"),
+        ("id,a,a\n1,2,3\n", "two columns have the name \"a\": rename one"),
+        (
+            "id,a,\n1,2,3\n",
+            "line 2: \"3\" stands in a column without a name: name the column, or remove it",
+        ),
     ] {
         assert_eq!(read(table), Err(why.to_owned()), "{table}");
     }

@@ -105,7 +105,7 @@ async fn a_backup_replaces_a_history_that_breaks_off_before_it() {
     new.backup(0, "restore --without-history").await;
     assert_eq!(new.values("b").await, json!({"k": 1}));
     let (states, _) = new.backup(4, "recover --yes").await;
-    assert!(states.contains("b: LACKS its writes since the backup"), "{states}");
+    assert!(states.contains("b: LACKS all writes since the backup"), "{states}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -276,9 +276,27 @@ async fn a_bucket_of_another_kind_stops_no_other_history() {
     }
     let new = Site { target: old.target.clone(), ..Site::start(1, &[]).await };
     new.put("exact/early", json!(2)).await;
+    new.put("fine/k", json!(3)).await;
     let (states, told) = new.backup(1, "recover --yes").await;
     assert!(states.contains("exact: FAILED") && !states.contains("earlier run"), "{states}");
     assert!(told.contains("starling export exact"), "{told}");
-    assert_eq!(new.values("fine").await, json!({"k": 1}));
+    assert!(states.contains("fine: 0 keys; 1 with another value"), "{states}");
     assert_eq!(new.values("exact").await, json!({"early": 2}));
+
+    new.shell.ends(0, "bucket drop exact --yes").await;
+    let (_, told) = new.backup(4, "recover --yes").await;
+    assert!(told.contains(r#"key "k" of fine keeps"#), "{told}");
+    assert_eq!(new.values("exact").await, json!({"k": 1}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_names_replaced_properties_and_misses_lost_backups() {
+    let old = Site::start(1, &["b"]).await;
+    old.moment("b").await;
+    old.backup(0, "create").await;
+    old.moment("b").await;
+    fs::remove_dir_all(format!("{}/backups", old.target)).expect("deleted");
+    let new = Site { target: old.target.clone(), ..Site::start(1, &["b --ttl 1h"]).await };
+    assert!(new.backup(1, "recover").await.1.contains("--yes to set ttl=none"));
+    assert!(new.backup(4, "recover --yes").await.1.contains("has no complete backup"));
 }

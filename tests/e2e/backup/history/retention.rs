@@ -45,8 +45,13 @@ async fn a_shorter_retention_applies_only_with_consent() {
     assert!(follower.log().contains("deleted 0") && !follower.log().contains("deleted 1"));
     follower.stop().await;
 
-    let follower = follow("--keep 1s --yes");
+    let follower = follow("--keep 1s --yes --bucket b --backup-every 1s");
     eventually("a copy replaces the first file", PATIENCE, || async { !first.exists() }).await;
+    follower.logs("deleted 0").await;
+    follower.stop().await;
+
+    let follower = follow("--keep 1s --yes");
+    follower.logs("the retention is 1s").await;
     follower.stop().await;
     let follower = follow("--keep 1ms");
     follower.logs("keeps 1s and not 1ms").await;
