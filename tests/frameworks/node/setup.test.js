@@ -108,7 +108,7 @@ test("a bucket with foreign keys is refused until it is set to lww", async () =>
   const command = "bucket set carts --resolve lww";
   for (const _ of [1, 2]) await assert.rejects(store.get("a"), new RegExp(`has keys.*${command}$`));
   assert.equal(await resolveOf("carts"), "siblings");
-  await starling(command);
+  await starling(`${command} --yes`);
   await store.set("a", "1");
 });
 
