@@ -1,4 +1,5 @@
 //! Links `src/processor.c` into the binaries. It checks at startup that the CPU has the features that the build uses.
+//! Also refuses a build for macOS in which RocksDB would not make writes durable.
 
 use std::env;
 
@@ -14,6 +15,28 @@ const FEATURES: [(&str, &str); 7] = [
 ];
 
 fn main() {
+    require_full_sync();
+    link_processor_check();
+}
+
+/// The `fsync` of macOS leaves data in the disk's cache. `.cargo/config.toml` sets RocksDB's flag for `F_FULLFSYNC`, but
+/// `cargo install --git` does not read that file.
+fn require_full_sync() {
+    if env::var("CARGO_CFG_TARGET_OS").as_deref() != Ok("macos") {
+        return;
+    }
+    let target = env::var("TARGET").expect("cargo sets it");
+    let variable = format!("CXXFLAGS_{}", target.replace('-', "_"));
+    println!("cargo::rerun-if-env-changed={variable}");
+    let flags = env::var(&variable).unwrap_or_default();
+    if !flags.split_whitespace().any(|flag| flag == "-DHAVE_FULLFSYNC") {
+        println!(
+            "cargo::error=a power cut would lose acknowledged writes; build in a clone, or set {variable}=-DHAVE_FULLFSYNC"
+        );
+    }
+}
+
+fn link_processor_check() {
     println!("cargo::rerun-if-changed=src/processor.c");
     if env::var("CARGO_CFG_TARGET_ARCH").as_deref() != Ok("x86_64") {
         return;

@@ -8,9 +8,9 @@ cd "$ROOT"
 
 # Three lanes of slow steps run side by side. Only the first calls cargo, and only the last installs packages: cargo and apt
 # hold locks. All other slow steps run before them.
-readonly COMPILING=(macos shipped cargo-install)
-readonly FAULTS=(chaos limits kubernetes)
-readonly CLIENTS=(openapi monitoring typescript python-cluster typescript-cluster patterns go browser processors packages container)
+readonly COMPILING=(simulator determinism shipped)
+readonly FAULTS=(chaos limits)
+readonly CLIENTS=(pages openapi monitoring typescript python-cluster typescript-cluster patterns go browser)
 readonly REPEATED_LINES=60
 
 LOGS="$(mktemp -d)"
@@ -59,9 +59,6 @@ in_lanes="${COMPILING[*]} ${FAULTS[*]} ${CLIENTS[*]}"
 start seeds with_idle_cores ./scripts/test.sh seeds
 run slow ./scripts/test.sh slow --without "seeds,instructions,${in_lanes// /,}"
 finish release
-finish seeds
-# On a busy machine, requests take more instructions.
-run instructions ./scripts/test.sh instructions
 
 # Unoptimised nodes would leave no processor time for the other lanes.
 export TEST_BINARY="$CARGO_TARGET_DIR/release/starling"
@@ -70,6 +67,9 @@ start faults ./scripts/test.sh "${FAULTS[@]}"
 run clients ./scripts/test.sh "${CLIENTS[@]}"
 finish faults
 finish compiling
+finish seeds
+# On a busy machine, requests take more instructions.
+run instructions ./scripts/test.sh instructions
 
 repeat_failures
 [[ ${#failed[@]} -eq 0 ]] || die "after $SECONDS s, these parts have failed: ${failed[*]}"

@@ -5,11 +5,11 @@ use std::hint::black_box;
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
 
-use starling::protocol::causality::{
+use starling_protocol::causality::{
     Content, Context, ContextToken, Record, Summary, TokenKey, TokenRoom, Value,
     token_cover_after_write,
 };
-use starling::types::{ActorId, Bucket, ClusterId, HlcStamp, Key, KeyPath};
+use starling_types::{ActorId, Bucket, ClusterId, HlcStamp, Key, KeyPath};
 
 const ACTORS: [ActorId; 3] =
     [ActorId::new(0x1f3a << 48), ActorId::new(0x72c1 << 48), ActorId::new(0xe905 << 48)];

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, ready};
-use starling::peer::http::{HttpOptions, HttpTransport};
-use starling::peer::{Caller, Handler, Lane, PeerAddress, Transport, Written};
+use starling_peer::http::{HttpOptions, HttpTransport};
+use starling_peer::{Caller, Handler, Lane, PeerAddress, Transport, Written};
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 

@@ -4,8 +4,8 @@ use std::hint::black_box;
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 
-use starling::protocol::ring::{Member, Table, token_of};
-use starling::types::{
+use starling_protocol::ring::{Member, Table, token_of};
+use starling_types::{
     Bucket, Key, KeyPath, NodeId, PartitionCount, ReplicationFactor, Weight, Zone,
 };
 

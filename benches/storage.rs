@@ -10,9 +10,8 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_m
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
 
-use starling::storage::{
-    Batch, Durability, MemoryStore, RocksOptions, RocksStore, Space, Store, Syncing,
-};
+use starling_rocks::{RocksOptions, RocksStore};
+use starling_storage::{Batch, Durability, MemoryStore, Space, Store, Syncing};
 
 const KEYS: u64 = 10_000;
 const VALUE: [u8; 1_024] = [0x5a; 1_024];

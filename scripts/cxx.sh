@@ -14,8 +14,10 @@ classify() {
             utilities/simulator_cache/* | utilities/fault_injection* | test_util/transaction* | tools/*) unit=none ;;
         utilities/table_properties_collectors/*) unit=base ;;
         table/sst_file_writer.cc) unit=table ;;
+        # RocksDB writes and parses all options again for each column family that it creates.
+        options/*) unit=options ;;
         # These seldom or never run, so they are not optimised.
-        utilities/* | options/* | trace_replay/* | table/plain/* | table/cuckoo/* | table/adaptive/* | table/sst_file* | \
+        utilities/* | trace_replay/* | table/plain/* | table/cuckoo/* | table/adaptive/* | table/sst_file* | \
             table/external* | env/*encryption* | env/*chroot* | env/mock* | env/*tracer* | env/fs_on_demand* | env/fs_remap* | \
             db/blob/* | db/experimental* | db/repair* | db/external_sst* | db/import* | db/forward_iterator* | \
             db/*_follower.cc | db/*_secondary.cc | db/*_service_job.cc | db/*_universal.cc | db/*_fifo.cc | \
@@ -64,9 +66,11 @@ if [ "$wanted" = none ] || [ "$source" != "${files##* }" ]; then
     exec "$compiler" -x assembler -c /dev/null -Wa,--noexecstack -o "$object"
 fi
 case "$wanted" in
-    cold) set -- "$@" -O0 ;;
+    # At -O0, libstdc++ turns its assertions on. The unit would then bring unoptimised functions of std::string, and
+    # the linker would use those in all units.
+    cold) set -- "$@" -O0 -D_GLIBCXX_NO_ASSERTIONS ;;
     # The inner loops are in the other units.
-    calls | db) set -- "$@" -O1 ;;
+    calls | db | options) set -- "$@" -O1 ;;
 esac
 # With -fPIC, the compiler would expect a shared library, and could inline few calls.
 set -- "$@" -fPIE

@@ -11,8 +11,8 @@ Usage: scripts/release-files.sh [--binary FILE] [--untested] [FOLDER]
 Writes the Debian package, the tarball, the Python wheel, the npm tarball, the Rust client's crate and SHA256SUMS into
 FOLDER (packages/ in the clone), which has to be empty. It needs npm, and publishes nothing: see CONTRIBUTING.md.
 
-The packaged binary must need neither a glibc newer than $OLDEST_GLIBC nor a shared libstdc++. It must also pass the steps chaos,
-limits, processors and packages of scripts/test.sh, which need root or sudo. Otherwise FOLDER stays empty.
+The packaged binary must need neither a glibc newer than $OLDEST_GLIBC nor a shared libstdc++. It must also pass
+'scripts/test.sh release limits chaos', which needs root or sudo. Otherwise FOLDER stays empty.
 
   --binary FILE  package this binary. Default: build one with scripts/release.sh
   --untested     skip these checks. Don't publish such files
@@ -28,7 +28,7 @@ wrong_usage() {
 
 # Tests the stripped binary that users get, and the packages in FILES.
 test_files() {
-    local binary="$WORK/unpacked/bin/starling" steps=(packages processors limits chaos)
+    local binary="$WORK/unpacked/bin/starling" steps=(release limits chaos)
     mkdir "$WORK/unpacked"
     tar --extract --file "$FILES"/starling-*.tar.gz --directory "$WORK/unpacked" --strip-components 1
     is_portable "$binary" || die "a release has to start on RHEL 9, so $FOLDER stays empty"

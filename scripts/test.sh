@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the checks, in one of three sizes or step by step. Installs what a step needs, and needs no terminal.
+# Runs the checks, by size or step by step. Installs what a step needs, and needs no terminal.
 # tests/checks/steps.sh has the steps.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -16,8 +16,9 @@ Usage: scripts/test.sh [SIZE | STEP]... [--without STEP,...]
 Sizes:
   quick     the crates that need no RocksDB: for use after each edit
   default   the size without arguments: the Rust tests, and a few seeds of the simulator
-  slow      linters, and the steps that take long, or need a browser, Node.js, servers or root
+  slow      linters, and the steps that take long, or need a browser, Node.js or servers
   full      default and slow
+  release   the steps that only packaging can break: other platforms and processors, packages, containers and Kubernetes
   online    the steps that need the internet
 
 A step that can't run fails. Leave it out with --without. The exit code is 0 only if all steps that ran have passed.

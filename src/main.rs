@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use std::{env, io};
 
-use starling::cli::{Cli, run};
+use starling_cli::{Cli, run};
 use tokio::runtime::{Builder, Runtime};
 
 /// Builds a runtime with only the threads that a node needs, unless `TOKIO_WORKER_THREADS` is set. With more threads,
@@ -14,7 +14,7 @@ fn runtime() -> io::Result<Runtime> {
     if env::var_os("TOKIO_WORKER_THREADS").is_some() {
         return Builder::new_multi_thread().enable_all().build();
     }
-    match starling::server::threads() {
+    match starling_server::threads() {
         1 => Builder::new_current_thread().enable_all().build(),
         several => Builder::new_multi_thread().worker_threads(several).enable_all().build(),
     }

@@ -48,6 +48,9 @@ jobs:
       - name: Run all checks
         if: github.event_name != 'pull_request'
         run: ./.ci/run
+      - name: Check the packages
+        if: ${{ !cancelled() && contains(fromJSON('["schedule", "workflow_dispatch"]'), github.event_name) }}
+        run: TEST_BINARY="$HOME/.cache/starling/target/release/starling" ./scripts/test.sh release
       - name: Check advisories
         if: ${{ !cancelled() }}
         run: ./scripts/test.sh advisories

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use starling::load::values::{ValueSizes, Values};
-use starling::load::{Length, Pace, Plan};
+use starling_load::values::{ValueSizes, Values};
+use starling_load::{Length, Pace, Plan};
 use tokio_util::sync::CancellationToken;
 
 use super::load::generator::{Measured, fill, finish, measure, running};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
-use starling::load::{Length, Pace, Plan};
+use starling_load::{Length, Pace, Plan};
 use tokio_util::sync::CancellationToken;
 
 use super::load::generator::{Measured, fill, finish, running};

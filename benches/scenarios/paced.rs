@@ -6,8 +6,8 @@ use std::num::NonZeroU32;
 
 use anyhow::ensure;
 use hdrhistogram::Histogram;
-use starling::load::Pace;
-use starling::load::run::{Measured as Run, Second};
+use starling_load::Pace;
+use starling_load::run::{Measured as Run, Second};
 use tokio_util::sync::CancellationToken;
 
 use super::load::generator::{finish, running};

@@ -62,7 +62,7 @@ impl std::fmt::Display for Changed {
 /// Changes the ring, and waits until the transition has left nothing to do.
 pub async fn change(address: SocketAddr, change: Value) -> anyhow::Result<Changed> {
     let client = reqwest::Client::builder()
-        .tls_backend_preconfigured(starling::tls::trust::nobody())
+        .tls_backend_preconfigured(starling_tls::trust::nobody())
         .no_proxy()
         .build()?;
     let url = format!("http://{address}/v1/cluster");

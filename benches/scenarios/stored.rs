@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use starling::protocol::causality::{Content, Context, Record, Value};
-use starling::protocol::ring::token_of;
-use starling::storage::schema::{MetaKey, record_key};
-use starling::storage::{Batch, RocksOptions, RocksStore, Space, Store, Syncing};
-use starling::types::{
+use starling_protocol::causality::{Content, Context, Record, Value};
+use starling_protocol::ring::token_of;
+use starling_rocks::{RocksOptions, RocksStore};
+use starling_storage::schema::{MetaKey, record_key};
+use starling_storage::{Batch, Space, Store, Syncing};
+use starling_types::{
     ActorId, Bucket, HlcStamp, Key, KeyPath, PartitionCount, ReplicationFactor, VnodeId,
 };
 use tokio::time::sleep;

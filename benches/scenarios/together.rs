@@ -7,8 +7,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::ensure;
-use starling::config::{Overrides, Settings};
-use starling::server::{self, Start};
+use starling_config::{Overrides, Settings};
+use starling_server::Start;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -84,11 +84,15 @@ impl Cluster {
         let settings =
             Settings::load(Some(&file), std::iter::empty(), Overrides::default())?.settings;
         let (stop, stopped) = oneshot::channel();
-        let ended =
-            tokio::spawn(server::run(settings, Start::GoOn, Default::default(), async move {
+        let ended = tokio::spawn(starling_server::run(
+            settings,
+            Start::GoOn,
+            Default::default(),
+            async move {
                 // A dropped sender stops the node, too.
                 drop(stopped.await);
-            }));
+            },
+        ));
         Ok(Running { stop, ended })
     }
 
@@ -126,7 +130,7 @@ pub fn client() -> anyhow::Result<reqwest::Client> {
         return Ok(client.clone());
     }
     let client = reqwest::Client::builder()
-        .tls_backend_preconfigured(starling::tls::trust::nobody())
+        .tls_backend_preconfigured(starling_tls::trust::nobody())
         .no_proxy()
         .build()?;
     Ok(CLIENT.get_or_init(|| client).clone())

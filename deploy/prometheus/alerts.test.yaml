@@ -430,10 +430,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: starling, instance: "node-1:7070", reason: disk-full}
             exp_annotations:
-              summary: node-1:7070 refuses writes because its disk is full
+              summary: node-1:7070 refuses writes because its disk or another replica's is full
               description: >-
-                Free space on that disk, but touch nothing in the data directory. Writes then resume within a
-                second.
+                Free space on the disks that `starling cluster status` names, but touch nothing in the data directory.
               runbook_url: docs/alerts.md#starlingdiskfull
 
   - name: Requests fail
@@ -581,8 +580,9 @@ tests:
     interval: 1m
     input_series:
       - {series: 'starling_clock_seconds{job="starling",instance="node-1:7070"}', values: 100+60x10}
-      - {series: 'starling_clock_seconds{job="starling",instance="node-2:7070"}', values: 98+60x10}
+      - {series: 'starling_clock_seconds{job="starling",instance="node-2:7070"}', values: 99.6+60x10}
       - {series: 'starling_clock_seconds{job="starling",instance="node-3:7070"}', values: 700+60x10}
+      - {series: 'scrape_duration_seconds{job="starling",instance="node-1:7070"}', values: 0.01x10}
     alert_rule_test:
       - eval_time: 2m
         alertname: StarlingClockWrong
@@ -590,6 +590,27 @@ tests:
           - exp_labels: {severity: ticket, job: starling, instance: "node-3:7070"}
             exp_annotations:
               summary: The clock of node-3:7070 is wrong by 10m 0s
+              description: >-
+                Correct it (`timedatectl`). Unless most nodes outvote it, values expire at the wrong time, and an older write can win in
+                buckets that use `lww`.
+              runbook_url: docs/alerts.md#starlingclockwrong
+
+  - name: A clock is two seconds ahead, which counts once the scrapes are fast, although another node hangs
+    interval: 1m
+    input_series:
+      - {series: 'starling_clock_seconds{job="starling",instance="node-1:7070"}', values: 0+60x10}
+      - {series: 'starling_clock_seconds{job="starling",instance="node-2:7070"}', values: 0+60x10}
+      - {series: 'starling_clock_seconds{job="starling",instance="node-3:7070"}', values: 2+60x10}
+      - {series: 'scrape_duration_seconds{job="starling",instance="node-3:7070"}', values: 2x4 0.01x5}
+      - {series: 'scrape_duration_seconds{job="starling",instance="node-4:7070"}', values: 10x10}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: StarlingClockWrong, exp_alerts: []}
+      - eval_time: 7m
+        alertname: StarlingClockWrong
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling, instance: "node-3:7070"}
+            exp_annotations:
+              summary: The clock of node-3:7070 is wrong by 2s
               description: >-
                 Correct it (`timedatectl`). Unless most nodes outvote it, values expire at the wrong time, and an older write can win in
                 buckets that use `lww`.

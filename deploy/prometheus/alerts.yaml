@@ -268,14 +268,15 @@ groups:
             at the wrong time, and the wrong write may win in buckets with `lww`.
           runbook_url: docs/alerts.md#starlingclocksapart
 
-      # Needs no writes. Five seconds leave room for a slow scrape.
+      # Needs no writes. A node reads its clock at some moment of the scrape, so the limit includes the slowest scrape.
       - alert: StarlingClockWrong
         expr: >-
           abs(
             starling_clock_seconds - timestamp(starling_clock_seconds)
             - on (cluster, job) group_left ()
             quantile by (cluster, job) (0.5, starling_clock_seconds - timestamp(starling_clock_seconds))
-          ) > 5
+          ) > on (cluster, job) group_left ()
+          0.5 + max by (cluster, job) (scrape_duration_seconds and starling_clock_seconds)
         for: 1m
         labels:
           severity: ticket
@@ -373,9 +374,9 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.instance }} refuses writes because its disk is full"
+          summary: "{{ $labels.instance }} refuses writes because its disk or another replica's is full"
           description: >-
-            Free space on that disk, but touch nothing in the data directory. Writes then resume within a second.
+            Free space on the disks that `starling cluster status` names, but touch nothing in the data directory.
           runbook_url: docs/alerts.md#starlingdiskfull
 
   - name: starling-requests

@@ -10,6 +10,7 @@ use crate::client::{Client, problem, read};
 use crate::note;
 use starling_api::buckets::BucketView;
 use starling_api::indexes::{IndexState, IndexView};
+use starling_types::printable::escape_line;
 use starling_types::{Bucket, IndexName};
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -45,7 +46,11 @@ pub async fn wait(
             match view.index_states.get(name) {
                 Some(IndexState::Ready) => return Ok(BuildEnd::Ready(properties)),
                 Some(IndexState::Failed) => {
-                    return Ok(BuildEnd::Failed(why_failed(client, bucket, name).await));
+                    let why = match view.hint {
+                        Some(hint) => anyhow!("{} (index-failed)", escape_line(&hint)),
+                        None => why_failed(client, bucket, name).await,
+                    };
+                    return Ok(BuildEnd::Failed(why));
                 }
                 _ if std::mem::replace(&mut has_warned, true) => {}
                 _ => note!(
@@ -66,7 +71,7 @@ pub async fn wait(
     }
 }
 
-/// Gets the reason for a failed build by querying the index. Only a query's error names the two conflicting keys.
+/// Gets the reason for a failed build by querying the index. A node of release 0.6.0 names the two keys only there.
 async fn why_failed(client: &Client, bucket: &Bucket, name: &IndexName) -> anyhow::Error {
     let path = format!("/v1/index/{bucket}/{name}?limit=1");
     match client.send_patiently(|| client.request("GET", &path)).await {

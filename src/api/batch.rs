@@ -91,10 +91,12 @@ pub struct BatchOperation<'a> {
     #[serde(borrow, default)]
     pub ttl: Option<Str<'a>>,
     /// Entity tags with their quotes, or `*`.
-    #[serde(borrow, default)]
+    #[serde(borrow, default, deserialize_with = "read_condition")]
+    #[schemars(with = "String")]
     pub if_match: Option<Str<'a>>,
     /// Entity tags with their quotes, or `*`.
-    #[serde(borrow, default)]
+    #[serde(borrow, default, deserialize_with = "read_condition")]
+    #[schemars(with = "String")]
     pub if_none_match: Option<Str<'a>>,
     /// Identifies the write, so that a retry has no second effect.
     #[serde(borrow, default)]
@@ -159,6 +161,15 @@ impl JsonSchema for Str<'_> {
 /// Reads the `json` field. A `null` becomes `Some`, because it is a JSON value to store and not a missing field.
 fn read_json<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(from).map(Some)
+}
+
+/// Reads a condition. `null` is refused, because an unset variable would otherwise make a write unconditional.
+fn read_condition<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Str<'de>>, D::Error> {
+    let tags = Option::deserialize(from)?;
+    let unset = || {
+        serde::de::Error::custom("a condition is null; leave it out for an operation without it")
+    };
+    tags.ok_or_else(unset).map(Some)
 }
 
 /// Reads the `meta` field, but no more names than a batch may have.

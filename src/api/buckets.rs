@@ -112,6 +112,13 @@ pub struct BucketView<Policy = Resolve> {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, IndexState>")]
     pub index_states: BTreeMap<IndexName, IndexState>,
+    /// The unique indexes that still serve, because their new declarations in `indexes` are being built or have failed.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(with = "BTreeMap<String, IndexView>")]
+    pub former_indexes: BTreeMap<IndexName, IndexView>,
+    /// Why each failed index has failed. The texts name keys, so only callers that may read them get them, as the `hint`.
+    #[serde(skip)]
+    pub index_failures: BTreeMap<IndexName, String>,
     /// The bucket's limits. Absent if there are none.
     #[serde(default, skip_serializing_if = "LimitValues::is_empty")]
     pub limits: LimitValues,
@@ -136,8 +143,8 @@ pub struct BucketView<Policy = Resolve> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "GroupView")]
     pub group: Option<GroupView>,
-    /// Only in the response to a change: that stored keys don't get its new `ttl`, or why no value has a term in an index
-    /// that it declares, and what to do.
+    /// After a change: that stored keys don't get its new `ttl`, or why no value has a term in an index that it declares.
+    /// After a GET of one bucket: why an index has failed. Each says what to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub hint: Option<String>,
@@ -293,6 +300,10 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "BTreeMap<String, IndexState>")]
     pub index_states: Option<BTreeMap<IndexName, IndexState>>,
+    /// Ignored, like `index_states`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "BTreeMap<String, IndexView>")]
+    pub former_indexes: Option<Value>,
     /// All its limits. Unchanged if omitted.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<LimitsPatch>")]
@@ -425,6 +436,7 @@ impl From<BucketChange> for BucketPatch {
             declared,
             indexes,
             index_states: _,
+            former_indexes: _,
             limits,
             sites,
             used_bytes: _,

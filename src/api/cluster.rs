@@ -159,9 +159,13 @@ pub struct NodeView {
     /// When the responding node saw `state` change (RFC 3339); null if it has not changed.
     #[serde(default)]
     pub since: Option<String>,
-    /// Whether every partition keeps a quorum if this node stops now.
+    /// Whether every partition and exact bucket keeps its quorums if this node stops now. Nodes that are suspect,
+    /// stopping, or slower than this one don't count.
     #[serde(default)]
     pub may_stop: bool,
+    /// Why it may not stop, such as `node-2 is slow`; null if it may, or if no wait can change that.
+    #[serde(default)]
+    pub stop_waits_while: Option<String>,
     /// Whether its callers need a token: `off`, `warn` or `enforce`; null if not reported.
     #[serde(default)]
     pub auth: Option<String>,

@@ -46,7 +46,7 @@ pub enum IndexState {
     Building,
     /// It is built on all nodes that are up.
     Ready,
-    /// It is unique, and its build has found two keys with the same values. It enforces nothing.
+    /// It is unique, and its build has found two keys with the same values. This declaration enforces nothing.
     Failed,
     /// A value from a later release.
     #[serde(other)]

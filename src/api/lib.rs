@@ -40,9 +40,6 @@ pub mod top;
 pub mod topology;
 pub mod verdict;
 
-/// The name of [`topology`] in earlier releases.
-pub use topology as changes;
-
 /// Shows an enum's value as it is in JSON.
 macro_rules! display_as_in_json {
     ($($name:ty),+) => {$(

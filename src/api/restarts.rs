@@ -1,4 +1,4 @@
-//! Decides from a cluster's view whether a restart has to wait.
+//! Explains from a cluster's view what a restart waits for.
 
 use super::cluster::{ClusterView, NodeRole, NodeState, NodeView};
 use starling_types::STARTS_SINCE;
@@ -16,7 +16,7 @@ impl ClusterView {
 
     /// The reason why quorums can't rely on the node yet.
     pub fn why_unhealthy(&self, node: &NodeView) -> Option<String> {
-        node.why_behind().or_else(|| self.unreported(node)).or_else(|| self.damaged(node))
+        node.refusal().or_else(|| self.why_incomplete(node))
     }
 
     /// The reason why the node's stop would cost a quorum, if a wait can change that. In a healthy cluster of one or
@@ -25,10 +25,23 @@ impl ClusterView {
         if node.may_stop {
             return None;
         }
-        let mut others = self.members().filter(|other| other.id != node.id);
-        let unhealthy = others.find_map(|other| self.why_unhealthy(other));
-        let cause = unhealthy.or_else(|| self.members().find_map(NodeView::dead_link))?;
+        // Nodes before release 0.7.0 name no cause.
+        let cause = node.stop_waits_while.clone().or_else(|| self.unhealthy_beside(node))?;
         Some(format!("{} can't stop while {cause}", node.id))
+    }
+
+    /// Names another node that is unhealthy, or a dead link. A node that refuses writes does not wait for others that do.
+    pub fn unhealthy_beside(&self, node: &NodeView) -> Option<String> {
+        let takes_writes = node.refusal().is_none();
+        let why = |other: &NodeView| {
+            other.refusal().filter(|_| takes_writes).or_else(|| self.why_incomplete(other))
+        };
+        let mut others = self.members().filter(|other| other.id != node.id);
+        others.find_map(why).or_else(|| self.members().find_map(NodeView::dead_link))
+    }
+
+    fn why_incomplete(&self, node: &NodeView) -> Option<String> {
+        node.why_lacking().or_else(|| self.unreported(node)).or_else(|| self.damaged(node))
     }
 
     /// Names a node that has sent no status since its start, so that nobody knows what it lacks. The nodes of an older
@@ -55,6 +68,15 @@ impl NodeView {
 
     /// The reason why the node is not a full replica yet.
     pub fn why_behind(&self) -> Option<String> {
+        self.refusal().or_else(|| self.why_lacking())
+    }
+
+    fn refusal(&self) -> Option<String> {
+        let refuses = self.state == NodeState::Up && !self.status.as_ref()?.takes_writes;
+        refuses.then(|| format!("{} refuses writes", self.id))
+    }
+
+    fn why_lacking(&self) -> Option<String> {
         let status = self.status.as_ref();
         let has_alarm = |kind: &str| status.is_some_and(|it| it.alarms.iter().any(|it| it == kind));
         let why = match self.role {
@@ -62,7 +84,6 @@ impl NodeView {
             NodeRole::Candidate => "has not been added to the cluster",
             NodeRole::Joining => "is receiving its data",
             _ if status.is_some_and(|it| it.incomplete_partitions > 0) => "is being filled",
-            _ if status.is_some_and(|it| !it.takes_writes) => "refuses writes",
             _ if has_alarm("missing-file") => "lacks a file",
             _ if has_alarm("forbidden-file") => "has a file with a wrong owner or mode",
             _ if self.http.is_none() => "has not announced its address yet",

@@ -1,5 +1,4 @@
-//! Restores the indexes of a bucket. They are declared after the keys, because a half-restored bucket can have duplicates
-//! that neither the backup nor the cluster had.
+//! Restores the indexes of a bucket. A unique index that the bucket and the backup both have stays in force meanwhile.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +10,7 @@ use starling_admin::client::{Client, json as json_of, read};
 use starling_admin::features::INDEXES;
 use starling_admin::indexes::{self as builds, BuildEnd};
 use starling_admin::note;
+use starling_api::codes::Code;
 use starling_api::indexes::IndexView;
 use starling_types::{Bucket, IndexName};
 
@@ -22,21 +22,63 @@ pub struct SavedIndexes {
 }
 
 impl SavedIndexes {
-    /// Drops the bucket's unique indexes, because they could reject a restored key.
-    pub async fn drop_unique(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
-        let drops = unique_drops(&client.get_patiently(&format!("/v1/buckets/{bucket}")).await?);
-        send(client, bucket, &drops).await.context(
-            "its unique indexes can't be dropped (`backup restore --keep-properties` restores only its keys)",
+    /// Gives the bucket the backup's unique indexes before its keys, and drops its other ones, which could refuse a key.
+    ///
+    /// If the bucket `has_keys` and nothing like such an index, that one comes after the keys. So `index drop` lets a restore
+    /// pass through duplicates that neither the backup nor the cluster had.
+    pub async fn prepare(
+        &self,
+        client: &Client,
+        bucket: &Bucket,
+        has_keys: bool,
+    ) -> anyhow::Result<()> {
+        let present: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
+        let mut in_force = present.clone();
+        keep_former(&mut in_force);
+        let saved = |name: &String| &self.properties["indexes"][name];
+        let mut changes = unique_drops(&in_force);
+        changes.retain(|name, _| saved(name)["unique"] != true);
+        let has_like = |name: &String| {
+            let mut unique = declarations(&in_force).filter(|(_, it)| it["unique"] == true);
+            unique.any(|(other, it)| other == name || it["fields"] == saved(name)["fields"])
+        };
+        let is_early = |(name, index): &(String, Value)| {
+            let state = self.properties["index_states"][name].as_str();
+            index["unique"] == true
+                && state.is_none_or(|state| state == "ready")
+                && *saved(name) != present["indexes"][name]
+                && (!has_keys || has_like(name))
+        };
+        changes.extend(patch(&present, &self.properties).into_iter().filter(is_early));
+        send(client, bucket, &changes).await.context(
+            "its unique indexes can't be changed (`backup restore --keep-properties` restores only its keys)",
         )?;
-        for name in drops.keys().filter(|name| !self.properties["indexes"][name].is_null()) {
+        self.report_removals(client, bucket, changes.keys());
+        // A build that fails now is repeated after the keys.
+        for (name, declaration) in self.declarations()? {
+            if changes.get(name.as_str()).is_some_and(Value::is_object) {
+                builds::wait(client, bucket, &name, &declaration).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the unique indexes until [`Self::declare`], because the backup has a value that they would refuse in a
+    /// write. False if there are none.
+    pub async fn postpone(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<bool> {
+        let drops = unique_drops(&self.properties);
+        for name in drops.keys() {
             note!(
                 client,
-                "the unique index {name} of {bucket} is dropped until the keys are restored. If this command \
-                 stops, run it again"
+                "the unique index {name} of {bucket} can't check a saved value, so it comes after the keys"
             );
         }
-        self.report_removals(client, bucket, drops.keys());
-        Ok(())
+        send(client, bucket, &drops).await?;
+        Ok(!drops.is_empty())
+    }
+
+    fn declarations(&self) -> anyhow::Result<BTreeMap<IndexName, IndexView>> {
+        Ok(read::<Option<_>>(&self.properties["indexes"])?.unwrap_or_default())
     }
 
     /// Reports the indexes among `names` that are dropped because the backup lacks them.
@@ -57,14 +99,15 @@ impl SavedIndexes {
     /// Gives the bucket exactly these indexes, and waits for their builds.
     pub async fn declare(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         let present: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
-        if present["indexes"] != self.properties["indexes"] {
+        let has_failed =
+            declarations(&present).any(|(name, _)| present["index_states"][name] == "failed");
+        if has_failed || present["indexes"] != self.properties["indexes"] {
             self.report_removals(client, bucket, declarations(&present).map(|(name, _)| name));
             let sent = send(client, bucket, &patch(&present, &self.properties)).await;
             sent.context("its keys are restored, but its indexes can't be declared")?;
         }
-        let saved: Option<BTreeMap<IndexName, IndexView>> = read(&self.properties["indexes"])?;
         let mut failures = Vec::new();
-        for (name, declaration) in saved.iter().flatten() {
+        for (name, declaration) in &self.declarations()? {
             match builds::wait(client, bucket, name, declaration).await? {
                 BuildEnd::Ready(_) => {}
                 BuildEnd::Failed(why)
@@ -78,7 +121,7 @@ impl SavedIndexes {
                 BuildEnd::Failed(why) => failures.push(why.to_string()),
             }
         }
-        ensure!(failures.is_empty(), "its keys are restored; {}", failures.join("; "));
+        ensure!(failures.is_empty(), "an index can't be built: {}", failures.join("; "));
         Ok(())
     }
 }
@@ -94,11 +137,24 @@ async fn send(
     let (path, body) = (format!("/v1/buckets/{bucket}"), json!({"indexes": indexes}));
     let request = || client.request("PATCH", &path).json(&body);
     let response = send_between_transitions(client, bucket, request).await?;
+    // The caller learns of a failed build when it waits for the index.
+    if response.header("starling-error") == Some(Code::IndexFailed.name()) {
+        return Ok(());
+    }
     INDEXES.explain(client, json_of(&response)).await.map(drop)
 }
 
 fn declarations(properties: &Value) -> impl Iterator<Item = (&String, &Value)> {
     properties["indexes"].as_object().into_iter().flatten()
+}
+
+/// Replaces the declarations that were not in force by the former ones, which were.
+pub fn keep_former(properties: &mut Value) {
+    let former = properties.as_object_mut().and_then(|all| all.remove("former_indexes"));
+    for (name, index) in former.as_ref().and_then(Value::as_object).into_iter().flatten() {
+        properties["indexes"][name] = index.clone();
+        properties["index_states"][name] = "ready".into();
+    }
 }
 
 /// The `indexes` of a PATCH that drops the unique ones.

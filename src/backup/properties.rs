@@ -115,6 +115,7 @@ impl ClusterBuckets {
         let defaults = self.defaults.as_ref().unwrap_or(old_defaults);
         let present = self.own.get(bucket);
         let mut wanted = saved.unwrap_or(defaults).clone();
+        indexes::keep_former(&mut wanted);
         // A backup does not record whether `n` was set explicitly. Don't carry a small cluster's default over to a
         // larger cluster.
         if wanted["n"] == old_defaults["n"] && wanted["n"].as_u64() < defaults["n"].as_u64() {

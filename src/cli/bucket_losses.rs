@@ -97,6 +97,7 @@ pub(super) async fn of_reset(client: &Client, bucket: &Bucket) -> anyhow::Result
         losses.push(format!("keeps only {n} of the {} copies of each key", before.n));
     }
     for (name, index) in &before.indexes {
+        let index = before.former_indexes.get(name).unwrap_or(index);
         losses.push(format!("drops the index {}", describe(name.as_str(), index)));
     }
     if before.changes && before.sites.is_empty() {

@@ -1,6 +1,6 @@
 //! `starling export`.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Seek, SeekFrom, Write, stdout};
 use std::path::{Path, PathBuf};
@@ -45,9 +45,9 @@ pub(super) struct ExportArgs {
     /// Only keys that begin with this
     #[arg(long, value_name = "TEXT")]
     prefix: Option<OsString>,
-    /// The format of the file
-    #[arg(long, value_enum, default_value_t = ExportFormat::Ndjson)]
-    format: ExportFormat,
+    /// The format of the file [default: ndjson]
+    #[arg(long, value_enum)]
+    format: Option<ExportFormat>,
     /// With `--format csv`: escape no cell. Otherwise, cells that a spreadsheet could run as formulas get a leading apostrophe
     #[arg(long)]
     raw: bool,
@@ -76,11 +76,7 @@ struct Output {
 }
 
 pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
-    if args.raw && args.format != ExportFormat::Csv {
-        return Err(
-            WrongUsage("--raw is for --format csv; no other format escapes cells".into()).into()
-        );
-    }
+    let format = args.format()?;
     let client = args.node.client()?;
     let path = args.file.as_deref().filter(|path| *path != Path::new("-"));
     let keys = || {
@@ -96,13 +92,33 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
     let bar = ProgressBar::new_spinner();
     bar.set_style(ProgressStyle::with_template("{spinner} {msg}").expect("a valid template"));
     let written = match replaced {
-        _ if args.format != ExportFormat::Ndjson => write_readable(&args, path, pages, &bar).await,
+        _ if format != ExportFormat::Ndjson => write_readable(&args, path, pages, &bar).await,
         Some(path) => replace(path, pages, &bar).await,
         None => write_resumable(path, args.fresh, pages, &bar).await,
     };
     bar.finish_and_clear();
     tell!("starling: exported {}", written?);
     Ok(Outcome::Done)
+}
+
+impl ExportArgs {
+    fn format(&self) -> Result<ExportFormat, WrongUsage> {
+        let extension =
+            self.file.as_deref().and_then(Path::extension).map(OsStr::to_ascii_lowercase);
+        let why = match (self.format, extension.as_deref().and_then(OsStr::to_str)) {
+            (format, _) if self.raw && format != Some(ExportFormat::Csv) => {
+                "--raw is for --format csv; no other format escapes cells"
+            }
+            (None, Some("csv" | "tsv" | "xlsx")) => {
+                "the file's name does not choose its format: add --format csv"
+            }
+            (None, Some("gz" | "zst")) => {
+                "an export is not compressed: leave out the file, and pipe it into gzip or zstd"
+            }
+            (format, _) => return Ok(format.unwrap_or(ExportFormat::Ndjson)),
+        };
+        Err(WrongUsage(why.into()))
+    }
 }
 
 /// Returns a description of the exported keys, as the next two functions do.
@@ -112,7 +128,7 @@ async fn write_readable(
     pages: Pages,
     bar: &ProgressBar,
 ) -> anyhow::Result<String> {
-    let mut rows = (args.format == ExportFormat::Csv).then(|| CsvRows::new(args.raw));
+    let mut rows = (args.format == Some(ExportFormat::Csv)).then(|| CsvRows::new(args.raw));
     let keys = readable::export(pages, rows.as_mut(), (path, args.fresh), bar).await?;
     for note in rows.iter().flat_map(CsvRows::notes) {
         bar.suspend(|| tell!("starling: {note}"));

@@ -66,7 +66,7 @@ pub(super) struct ImportArgs {
     /// totals or notes; 0 imports all rows
     #[arg(long, value_name = "N", requires = "key")]
     skip_footer: Option<usize>,
-    /// Accept a file that may be cut off: an export without its last line, or rows with fewer cells than the header
+    /// Accept a file that may be cut off: an export without its last line, rows with fewer cells than the header, or a short last cell
     #[arg(long)]
     partial: bool,
     /// The encoding of a file that is not UTF-8 and has no byte order mark, such as windows-1252, shift_jis or utf-16le

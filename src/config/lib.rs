@@ -18,6 +18,7 @@ mod memory_limit;
 mod memory_plan;
 mod section;
 mod settings;
+mod shared;
 mod value;
 
 pub use collector::{CollectorUrl, CollectorUrlError};

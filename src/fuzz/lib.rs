@@ -22,10 +22,6 @@ use std::mem::{Discriminant, discriminant};
 
 pub use run::{Failure, Fuzzing, Measure, Round, parse_hex, play, read};
 
-/// The name of [`ParsedShape`] in release 0.2.0.
-#[doc(hidden)]
-pub use self::ParsedShape as Reading;
-
 /// A coarse hash of a parse result. It stands in for code coverage: a hash that has not been seen before suggests that
 /// the input reached new code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -38,7 +38,6 @@ pub use request::checkpoints::{CheckpointError, Checkpoints};
 pub use routes::{openapi, router};
 
 // For the fuzzer.
-#[doc(hidden)]
 pub use {
     message::{parameters, preconditions, target},
     port::{framing, shedding},

@@ -3,6 +3,7 @@
 use std::pin::pin;
 
 use futures_util::{StreamExt, stream};
+use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 
 use super::batches::{Batch, Batches};
@@ -28,6 +29,8 @@ pub struct Destination {
     pub clock: NodeClock,
     /// See [`super::Cluster::keeps_dates`].
     pub keeps_dates: bool,
+    /// Whether the writes that a unique index refuses are returned. Otherwise the first one stops the writing.
+    pub sets_aside: bool,
 }
 
 /// A written batch. All earlier batches are written too.
@@ -48,6 +51,8 @@ pub struct WrittenBatch {
     pub memory_bytes: usize,
     /// How many entries met another value after a try whose outcome is unknown.
     pub in_doubt: u64,
+    /// The writes that a unique index has refused, each as an operation of a batch.
+    pub set_aside: Vec<(Key, Value)>,
     /// The position of the last entry in the file.
     pub(super) last: Option<Place>,
 }
@@ -78,7 +83,7 @@ impl Destination {
             has_ended,
         );
         let mut writer = writer.map_err(before_batch)?;
-
+        writer.sets_aside = self.sets_aside;
         if !matches!(self.replacing, Replacing::Everything | Replacing::Differing) {
             writer.yielding = Yielding::where_needed(&self.client, &self.bucket, self.limits);
         }
@@ -102,7 +107,8 @@ impl Destination {
                 Ok((left_out, writer.write(batch).await?))
             };
             let stopped = |error| Stopped { error, is_within_batch: true };
-            let (left_out, Conflicts { left_alone, in_doubt }) = writing.await.map_err(stopped)?;
+            let (left_out, Conflicts { left_alone, in_doubt, set_aside }) =
+                writing.await.map_err(stopped)?;
             Ok(WrittenBatch {
                 entries,
                 expired,
@@ -112,6 +118,7 @@ impl Destination {
                 deleted: left_out.deleted,
                 memory_bytes,
                 in_doubt,
+                set_aside,
                 last,
             })
         });

@@ -128,6 +128,7 @@ pub async fn import(
         limits,
         clock,
         keeps_dates,
+        sets_aside: false,
     };
     let writing = destination.write_all(found, done, |batch| {
         counts.entries += batch.entries;

@@ -42,6 +42,8 @@ pub(super) struct Write {
     pub(super) is_in_doubt: bool,
     /// Whether a sibling in its entry has expired, and none is a deletion.
     pub(super) has_expired_sibling: bool,
+    /// Whether a unique index has refused it.
+    pub(super) is_duplicate: bool,
 }
 
 /// The precondition of a write.
@@ -109,6 +111,7 @@ impl Write {
                     condition: None,
                     is_in_doubt: false,
                     has_expired_sibling,
+                    is_duplicate: false,
                 });
             }
         }

@@ -9,11 +9,11 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use http::StatusCode;
 use rand::rngs::{StdRng, SysRng};
 use rand::{RngExt, SeedableRng};
+use serde_json::Value;
 use tokio::sync::watch;
 
 use super::Yielding;
 use super::batches::Batch;
-
 use super::write::Write;
 use starling_admin::client::{Client, MAYBE_DONE, problem, send};
 use starling_admin::errors::{NotUnique, Refused, doubted};
@@ -32,6 +32,8 @@ pub(super) struct Conflicts {
     pub(super) left_alone: Vec<Key>,
     /// An earlier try may have been applied.
     pub(super) in_doubt: u64,
+    /// See [`super::WrittenBatch::set_aside`].
+    pub(super) set_aside: Vec<(Key, Value)>,
 }
 
 pub(super) struct Writer {
@@ -44,6 +46,7 @@ pub(super) struct Writer {
     /// Nodes of release 0.1.0 know no batches.
     takes_batches: AtomicBool,
     pub(super) yielding: Yielding,
+    pub(super) sets_aside: bool,
     /// How many batches have ended.
     ended: watch::Receiver<u64>,
 }
@@ -64,8 +67,8 @@ impl Writer {
             parameters: format!("timeout=30s{level}"),
             import: StdRng::try_from_rng(&mut SysRng)?.random(),
             takes_batches: AtomicBool::new(true),
-
             yielding: Yielding::default(),
+            sets_aside: false,
             ended,
         })
     }
@@ -116,7 +119,7 @@ impl Writer {
                 continue;
             }
             let is_limited = codes.any(|code| code == RATE_LIMITED);
-            let (done, refused) = settle(&mut left, results, &mut conflicting)?;
+            let (done, refused) = settle(&mut left, results, &mut conflicting, self.sets_aside)?;
             if done > 0 {
                 retries = Retries::new(Patience::Brief);
             }
@@ -127,13 +130,19 @@ impl Writer {
                 self.client.wait_for_rate(None).await;
             }
         }
-        Ok(self.count(&conflicting))
+        self.count(conflicting)
     }
 
     /// Counts the writes whose conditions have failed, and names those that may count all the same.
-    fn count(&self, conflicting: &[Write]) -> Conflicts {
+    fn count(&self, conflicting: Vec<Write>) -> anyhow::Result<Conflicts> {
         let mut conflicts = Conflicts::default();
         for write in conflicting {
+            if write.is_duplicate {
+                let mut line = Vec::new();
+                write.put_line(&mut line, &self.bucket, self.import)?;
+                conflicts.set_aside.push((write.key, serde_json::from_slice(&line)?));
+                continue;
+            }
             // An exact bucket would have replayed an earlier try. In other buckets, that try may be on a replica that is
             // out of reach.
             if write.is_in_doubt && !self.is_exact {
@@ -147,7 +156,7 @@ impl Writer {
                 conflicts.left_alone.push(write.key.clone());
             }
         }
-        conflicts
+        Ok(conflicts)
     }
 
     /// Sends the next write of each key. A key's writes go one at a time, because a late retry of an earlier write
@@ -199,7 +208,7 @@ impl Writer {
         Ok(ended.into_iter().flatten().collect())
     }
 
-    /// Returns false if the write's condition has failed.
+    /// Returns false if the write's condition has failed, or if it is to be set aside.
     async fn write_one(&self, write: &mut Write) -> anyhow::Result<bool> {
         let import = (self.import, self.takes_batches.load(Ordering::Relaxed));
         let answer = loop {
@@ -219,7 +228,9 @@ impl Writer {
             StatusCode::PRECONDITION_FAILED if write.condition.is_some() => Ok(false),
             status if status.is_success() => Ok(true),
             _ if answer.header("starling-error") == Some(NotUnique::CODE) => {
-                Err(problem(&answer).context(write.not_unique()))
+                write.is_duplicate = true;
+                ensure!(self.sets_aside, problem(&answer).context(write.not_unique()));
+                Ok(false)
             }
             _ => Err(write.failure(problem(&answer))),
         }
@@ -228,7 +239,7 @@ impl Writer {
 
 /// Removes the finished writes from `left`. Returns how many succeeded, and the error of a write that needs a retry, if
 /// any. Rate-limited writes also stay in `left`, but produce no error. Writes whose conditions have failed move to
-/// `conflicting`.
+/// `conflicting`, and with `sets_aside` so do those that a unique index refuses.
 ///
 /// # Errors
 /// Names the position of an entry that has failed permanently.
@@ -236,6 +247,7 @@ fn settle(
     left: &mut Vec<VecDeque<Write>>,
     results: BatchResults<'_>,
     conflicting: &mut Vec<Write>,
+    sets_aside: bool,
 ) -> anyhow::Result<(usize, Option<anyhow::Error>)> {
     let (mut done, mut refused) = (0, None);
     for (writes, result) in left.iter_mut().zip(results.results) {
@@ -249,14 +261,16 @@ fn settle(
         if failed.code == RATE_LIMITED {
             continue;
         }
-        if failed.status == 412 && write.condition.is_some() {
+        write.is_duplicate = failed.code == NotUnique::CODE;
+        if (failed.status == 412 && write.condition.is_some()) || (write.is_duplicate && sets_aside)
+        {
             conflicting.extend(writes.pop_front());
             writes.clear();
             continue;
         }
         let place = write.place.to_string();
         let why = anyhow!(Refused::of_operation(&failed));
-        if failed.code == NotUnique::CODE {
+        if write.is_duplicate {
             return Err(why.context(write.not_unique()).context(place));
         }
         let why = write.failure(why).context(place);

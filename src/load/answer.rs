@@ -3,10 +3,6 @@
 use std::io;
 use std::ops::Range;
 
-/// The name of [`Response`] in release 0.1.0.
-#[doc(hidden)]
-pub use self::Response as Answer;
-
 /// More headers than a node ever sends.
 const MAX_HEADERS: usize = 48;
 

@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use futures_util::future::join_all;
 use tokio::time::Instant;
 
 pub use self::access::{
@@ -25,6 +24,7 @@ pub use self::exact::{
     Atomic, AtomicAnswer, AtomicOperation, AtomicResult, ExactChanges, ExactRead,
 };
 pub(crate) use self::find::FoundPage;
+pub(crate) use self::find::why_unchanged;
 pub use self::find::{FindError, IndexQuery, QueryParts};
 pub use self::list::{CursorError, List, ListAnswer, ListError, ListedKey, Selection};
 pub use self::sites::{
@@ -60,9 +60,6 @@ use starling_types::{
     AuthMode, Bucket, Epoch, InvitationId, Key, KeyPath, Level, Lifespan, Limits, NodeId,
     RequestId, Serial, SiteName, TokenId, Ttl,
 };
-
-/// The name of [`RequestOptions`] in earlier releases.
-pub type Terms = RequestOptions;
 
 /// The options of an operation on a key.
 #[derive(Clone, Debug)]
@@ -296,64 +293,45 @@ pub trait Service: Send + Sync + 'static {
     fn write(&self, write: Write) -> BoxFuture<'_, Result<WriteAnswer, OperationError>>;
 
     /// Reads keys for one request, with one request id and one deadline. The results are in the order of `gets`.
-    fn get_all(&self, gets: Vec<Get>) -> BoxFuture<'_, Vec<Result<GetAnswer, OperationError>>> {
-        Box::pin(join_all(gets.into_iter().map(|get| self.get(get))))
-    }
+    fn get_all(&self, gets: Vec<Get>) -> BoxFuture<'_, Vec<Result<GetAnswer, OperationError>>>;
 
     /// Like `get_all`, for writes and deletions of distinct keys.
     fn write_all(
         &self,
         writes: Vec<Write>,
-    ) -> BoxFuture<'_, Vec<Result<WriteAnswer, OperationError>>> {
-        Box::pin(join_all(writes.into_iter().map(|write| self.write(write))))
-    }
+    ) -> BoxFuture<'_, Vec<Result<WriteAnswer, OperationError>>>;
 
     /// Applies operations atomically in an exact bucket.
-    fn atomic(&self, atomic: Atomic) -> BoxFuture<'_, Result<AtomicAnswer, OperationError>> {
-        Box::pin(std::future::ready(Err(ExactFailure::NotExact(atomic.bucket).into())))
-    }
+    fn atomic(&self, atomic: Atomic) -> BoxFuture<'_, Result<AtomicAnswer, OperationError>>;
 
     /// The members of an exact bucket's group, by their own reports. `None` for another bucket, or if no member
     /// responds.
-    fn exact_group<'a>(&'a self, _: &'a Bucket) -> BoxFuture<'a, Option<GroupView>> {
-        Box::pin(std::future::ready(None))
-    }
+    fn exact_group<'a>(&'a self, bucket: &'a Bucket) -> BoxFuture<'a, Option<GroupView>>;
 
     /// Lists the keys of a bucket that have values.
     fn list(&self, list: List) -> BoxFuture<'_, Result<ListAnswer, ListError>>;
 
     /// Finds keys by an index. `list` supplies the bucket, key prefix, order and pagination. Its consistency level and
     /// key bounds are ignored.
-    fn find(&self, list: List, query: IndexQuery) -> BoxFuture<'_, Result<ListAnswer, FindError>> {
-        Box::pin(std::future::ready(Err(FindError::NoSuchIndex(
-            list.selection.bucket,
-            query.index,
-        ))))
-    }
+    fn find(&self, list: List, query: IndexQuery) -> BoxFuture<'_, Result<ListAnswer, FindError>>;
 
     /// Fills in `index_states` of buckets. Asks all nodes, if any of the buckets has an index.
     fn add_index_states<'a>(
         &'a self,
-        _: Vec<(&'a Bucket, &'a mut BucketView)>,
-    ) -> BoxFuture<'a, ()> {
-        Box::pin(std::future::ready(()))
-    }
+        buckets: Vec<(&'a Bucket, &'a mut BucketView)>,
+    ) -> BoxFuture<'a, ()>;
 
     /// Begins to follow the changes of a bucket.
     ///
     /// # Errors
     /// [`FollowError`].
-    fn follow(&self, follow: Follow) -> Result<Box<dyn Follower>, FollowError> {
-        Err(FollowError::Off(follow.bucket))
-    }
+    fn follow(&self, follow: Follow) -> Result<Box<dyn Follower>, FollowError>;
 
     /// Begins to wait for a key.
     ///
     /// # Errors
     /// [`FollowError`].
-    fn watch_key(&self, _: KeyPath) -> Result<Box<dyn KeyWatch>, FollowError> {
-        Err(FollowError::LevelTooLow)
-    }
+    fn watch_key(&self, path: KeyPath) -> Result<Box<dyn KeyWatch>, FollowError>;
 
     /// Opens a context token that a client sent for this key.
     ///
@@ -365,23 +343,20 @@ pub trait Service: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`TokenFailure`].
-    fn open_session(&self, _: &str, _: &Bucket, _: Option<&Key>) -> Result<Session, TokenFailure> {
-        Err(OperationError::LevelTooLow("a request can have a session".into()).into())
-    }
+    fn open_session(
+        &self,
+        token: &str,
+        bucket: &Bucket,
+        key: Option<&Key>,
+    ) -> Result<Session, TokenFailure>;
 
     /// Whether any bucket has limits. Called for every request.
-    fn has_limited_buckets(&self) -> bool {
-        false
-    }
+    fn has_limited_buckets(&self) -> bool;
 
-    fn limits_of(&self, _: &Bucket) -> Limits {
-        Limits::default()
-    }
+    fn limits_of(&self, bucket: &Bucket) -> Limits;
 
     /// The last known size of a bucket with a quota.
-    fn used_bytes(&self, _: &Bucket) -> Option<u64> {
-        None
-    }
+    fn used_bytes(&self, bucket: &Bucket) -> Option<u64>;
 
     /// Reports a key's replicas and their contents. Repairs nothing.
     ///
@@ -403,9 +378,7 @@ pub trait Service: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`OperationError::NotReady`].
-    fn overview(&self) -> BoxFuture<'_, Result<ClusterView, OperationError>> {
-        Box::pin(std::future::ready(self.cluster()))
-    }
+    fn overview(&self) -> BoxFuture<'_, Result<ClusterView, OperationError>>;
 
     /// The ring for replication factor `n` (default: the cluster's); with `next`, the ring after the running
     /// transition. `Ok(None)` if there is no such table.
@@ -424,9 +397,7 @@ pub trait Service: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`OperationError::NotReady`].
-    fn repair_of_all(&self) -> BoxFuture<'_, Result<RepairView, OperationError>> {
-        Box::pin(std::future::ready(self.repair()))
-    }
+    fn repair_of_all(&self) -> BoxFuture<'_, Result<RepairView, OperationError>>;
 
     /// The recurring work of this node, and its progress.
     fn tasks(&self) -> TasksView;
@@ -437,15 +408,11 @@ pub trait Service: Send + Sync + 'static {
     /// [`OperationError::NotReady`].
     fn tasks_of(
         &self,
-        _: NodeId,
-    ) -> BoxFuture<'_, Result<Option<TasksView<String>>, OperationError>> {
-        Box::pin(std::future::ready(Ok(None)))
-    }
+        node: NodeId,
+    ) -> BoxFuture<'_, Result<Option<TasksView<String>>, OperationError>>;
 
     /// Stops reporting the alarms that this node has raised so far, and returns their kinds.
-    fn acknowledge_alarms(&self) -> Vec<String> {
-        Vec::new()
-    }
+    fn acknowledge_alarms(&self) -> Vec<String>;
 
     /// Compares all shared vnodes now. With `accept_loss`, gives up keys whose only copies are
     /// damaged, and returns how many.
@@ -456,10 +423,8 @@ pub trait Service: Send + Sync + 'static {
 
     /// Recovers an exact bucket from the copy on the node that an operator has chosen. Writes that only other copies
     /// have are lost.
-    fn choose_copy(&self, bucket: Bucket, _: NodeId) -> BoxFuture<'_, Result<(), TopologyError>> {
-        let wrong = TopologyError::Wrong(format!("bucket {bucket} is not exact"));
-        Box::pin(std::future::ready(Err(wrong)))
-    }
+    fn choose_copy(&self, bucket: Bucket, node: NodeId)
+    -> BoxFuture<'_, Result<(), TopologyError>>;
 
     /// A bucket's properties.
     ///
@@ -474,17 +439,13 @@ pub trait Service: Send + Sync + 'static {
     fn buckets(&self) -> Result<Vec<(Bucket, BucketView)>, OperationError>;
 
     /// Whether [`Self::buckets`] may return more than `count` buckets. Takes time in proportion to `count`.
-    fn has_more_buckets_than(&self, _count: usize) -> bool {
-        false
-    }
+    fn has_more_buckets_than(&self, count: usize) -> bool;
 
     /// The buckets that hold keys, and how many. Asks all nodes.
     ///
     /// # Errors
     /// [`OperationError::NotReady`].
-    fn census(&self) -> BoxFuture<'_, Result<BTreeMap<Bucket, BucketContents>, OperationError>> {
-        Box::pin(std::future::ready(Ok(BTreeMap::new())))
-    }
+    fn census(&self) -> BoxFuture<'_, Result<BTreeMap<Bucket, BucketContents>, OperationError>>;
 
     /// Reports the data that a transition would move. Changes nothing.
     ///
@@ -514,10 +475,7 @@ pub trait Service: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`TopologyError`].
-    fn finish_upgrade(&self) -> BoxFuture<'_, Result<u8, TopologyError>> {
-        let no_upgrade = TopologyError::Unfinished("nodes of a later release".into());
-        Box::pin(std::future::ready(Err(no_upgrade)))
-    }
+    fn finish_upgrade(&self) -> BoxFuture<'_, Result<u8, TopologyError>>;
 
     /// Sets a bucket's properties, or resets them to the defaults. Returns the new properties, and whether work
     /// continues: data has to move, or an index is being built.
@@ -544,75 +502,49 @@ pub trait Service: Send + Sync + 'static {
     /// confirm that the bucket is empty. They move their keys of it into a file when they are back.
     fn set_up_bucket(
         &self,
-        _: Bucket,
-        _: BucketPatch,
-        _is_whole: bool,
-    ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>> {
-        Box::pin(std::future::ready(Err(TopologyError::LevelTooLow(
-            "a bucket can be set up while nodes are down".into(),
-        ))))
-    }
+        bucket: Bucket,
+        patch: BucketPatch,
+        is_whole: bool,
+    ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>>;
 
     /// Drops a bucket, and returns its properties. If the drop takes more than a few seconds, returns early with
     /// `dropping` set.
-    fn drop_bucket(&self, _: Bucket) -> BoxFuture<'_, Result<BucketView, TopologyError>> {
-        Box::pin(std::future::ready(Err(TopologyError::LevelTooLow(
-            "a bucket can be dropped".into(),
-        ))))
-    }
+    fn drop_bucket(&self, bucket: Bucket) -> BoxFuture<'_, Result<BucketView, TopologyError>>;
 
     /// The other sites, and this site's pulls from them.
     ///
     /// # Errors
     /// [`OperationError::NotReady`].
-    fn sites(&self) -> Result<SitesView, OperationError> {
-        Ok(SitesView::default())
-    }
+    fn sites(&self) -> Result<SitesView, OperationError>;
 
     /// Adds, changes or removes a site, or has all its keys pulled again.
     fn change_site(
         &self,
         name: SiteName,
-        _: SiteOrder,
-    ) -> BoxFuture<'_, Result<(), TopologyError>> {
-        Box::pin(std::future::ready(Err(SiteError::Unknown(name).into())))
-    }
+        order: SiteOrder,
+    ) -> BoxFuture<'_, Result<(), TopologyError>>;
 
     /// Resumes sharing after this site was restored from older copies of its disks.
-    fn rejoin_sites(&self) -> BoxFuture<'_, Result<(), TopologyError>> {
-        Box::pin(std::future::ready(Ok(())))
-    }
+    fn rejoin_sites(&self) -> BoxFuture<'_, Result<(), TopologyError>>;
 
     /// Handles another site's request about a bucket.
     fn answer_site(
         &self,
-        _: Bucket,
-        _: ReplicationRequest,
-    ) -> BoxFuture<'_, Result<ReplicationResponse, TopologyError>> {
-        Box::pin(std::future::ready(Err(TopologyError::LevelTooLow(
-            "a cluster can share buckets".into(),
-        ))))
-    }
+        bucket: Bucket,
+        request: ReplicationRequest,
+    ) -> BoxFuture<'_, Result<ReplicationResponse, TopologyError>>;
 
     /// Changes the properties of the cluster.
-    fn patch_cluster(&self, _: ClusterPatch) -> BoxFuture<'_, Result<(), TopologyError>> {
-        Box::pin(std::future::ready(Err(TopologyError::LevelTooLow(
-            "a cluster has properties".into(),
-        ))))
-    }
+    fn patch_cluster(&self, patch: ClusterPatch) -> BoxFuture<'_, Result<(), TopologyError>>;
 
     /// Notes that a complete backup has just ended.
-    fn note_backup(&self) -> BoxFuture<'_, Result<(), TopologyError>> {
-        Box::pin(std::future::ready(Err(TopologyError::LevelTooLow("backups are noted".into()))))
-    }
+    fn note_backup(&self) -> BoxFuture<'_, Result<(), TopologyError>>;
 
     /// Notes the ages of histories, in ms. With `None`, the cluster no longer expects any history.
     fn note_histories(
         &self,
-        _ages_ms: Option<BTreeMap<Bucket, u64>>,
-    ) -> BoxFuture<'_, Result<(), TopologyError>> {
-        Box::pin(std::future::ready(Err(TopologyError::LevelTooLow("histories are noted".into()))))
-    }
+        ages_ms: Option<BTreeMap<Bucket, u64>>,
+    ) -> BoxFuture<'_, Result<(), TopologyError>>;
 
     /// Invites a node whose invitation has this public key. Returns the invitation's expiry, in ms since 1970.
     fn invite(
@@ -626,17 +558,13 @@ pub trait Service: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`OperationError::NotReady`].
-    fn invited(&self, _id: InvitationId) -> Result<Option<Invited>, OperationError> {
-        Ok(None)
-    }
+    fn invited(&self, id: InvitationId) -> Result<Option<Invited>, OperationError>;
 
     /// Marks an invitation as used, and binds it to the joining node's key, whose hash is `key`.
     fn redeem(&self, id: InvitationId, key: [u8; 32]) -> BoxFuture<'_, Result<(), TopologyError>>;
 
     /// The revoked certificates, each with the time when it is forgotten, in ms since 1970.
-    fn revoked(&self) -> Result<BTreeMap<Serial, u64>, OperationError> {
-        Ok(BTreeMap::new())
-    }
+    fn revoked(&self) -> Result<BTreeMap<Serial, u64>, OperationError>;
 
     /// Revokes a certificate. `until_ms` is the expiry of its certificate authority, if known: the revocation can be
     /// forgotten then. Returns once every live node rejects the certificate.
@@ -647,47 +575,35 @@ pub trait Service: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<(), TopologyError>>;
 
     /// Whether callers have to authenticate.
-    fn auth(&self) -> AuthMode {
-        AuthMode::Off
-    }
+    fn auth(&self) -> AuthMode;
 
     /// Authenticates a caller.
     ///
     /// # Errors
     /// [`CallerError`].
-    fn identify(&self, _: Proof<'_>) -> Result<Caller, CallerError> {
-        Err(CallerError::Nobody)
-    }
+    fn identify(&self, proof: Proof<'_>) -> Result<Caller, CallerError>;
 
     /// The stored entries of all tokens, sorted by id.
-    fn tokens(&self) -> Vec<(TokenId, Arc<TokenEntry>)> {
-        Vec::new()
-    }
+    fn tokens(&self) -> Vec<(TokenId, Arc<TokenEntry>)>;
 
     /// Makes a token, which works on all nodes from then on.
     ///
     /// # Errors
     /// [`TopologyError`].
-    fn create_token(&self, _: NewToken) -> BoxFuture<'_, Result<MadeToken, TopologyError>> {
-        Box::pin(std::future::ready(Err(TopologyError::LevelTooLow("tokens can be made".into()))))
-    }
+    fn create_token(&self, new: NewToken) -> BoxFuture<'_, Result<MadeToken, TopologyError>>;
 
     /// Changes the limits of a token. If a second token has the same name, as during a renewal, its limits change too.
     fn limit_token(
         &self,
         id: TokenId,
-        _: LimitsPatch,
-    ) -> BoxFuture<'_, Result<Arc<TokenEntry>, TopologyError>> {
-        Box::pin(std::future::ready(Err(TokenError::Unknown(id).into())))
-    }
+        limits: LimitsPatch,
+    ) -> BoxFuture<'_, Result<Arc<TokenEntry>, TopologyError>>;
 
     /// Revokes a token. Every node that is up refuses it from then on.
     ///
     /// # Errors
     /// [`TopologyError`].
-    fn revoke_token(&self, id: TokenId) -> BoxFuture<'_, Result<(), TopologyError>> {
-        Box::pin(std::future::ready(Err(TokenError::Unknown(id).into())))
-    }
+    fn revoke_token(&self, id: TokenId) -> BoxFuture<'_, Result<(), TopologyError>>;
 
     /// The memory budgets for requests.
     fn memory(&self) -> &Memory;
@@ -696,17 +612,13 @@ pub trait Service: Send + Sync + 'static {
     fn readiness(&self) -> Readiness;
 
     /// Whether the cluster was still being set up at this moment or later. Its feature level then rises by itself.
-    fn was_setting_up(&self, _: Instant) -> bool {
-        false
-    }
+    fn was_setting_up(&self, moment: Instant) -> bool;
 
     /// The epoch of the cluster state here.
     fn epoch(&self) -> Epoch;
 
     /// `None` if tracing is off.
-    fn tracer(&self) -> Option<&Tracer> {
-        None
-    }
+    fn tracer(&self) -> Option<&Tracer>;
 
     /// Generates an id for a request that has none.
     fn new_request_id(&self) -> RequestId;

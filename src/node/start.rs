@@ -39,7 +39,7 @@ use tokio::time::Instant;
 
 use crate::Node;
 use crate::access::Access;
-use crate::buckets::{Buckets, UsedNameRounds};
+use crate::buckets::{Buckets, FormerIndexRounds, UsedNameRounds};
 use crate::changes::Changes;
 use crate::cluster::startup::mentions;
 use crate::cluster::startup::{FirstState, Restoration};
@@ -404,6 +404,7 @@ impl Node {
         self.runtime.run(UsedNameRounds::new(&self.parts(), &self.cluster.register));
         self.buckets.drops.start();
         self.buckets.founder.start();
+        self.runtime.run(FormerIndexRounds(Arc::clone(&self.buckets)));
         self.access.start();
         self.disk.keep_garbage_count().await;
         if *self.runtime.phase.borrow() == Phase::Serving {

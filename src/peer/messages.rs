@@ -61,7 +61,7 @@ pub use exact::{
     CopyCursor, ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, ExactTrouble, HeldRows,
     MemberReport, QueriedKeys, Relayed,
 };
-pub use health::{HealthAnswer, HealthAsk, HealthNotice, Resource, Symptom};
+pub use health::{DiskRoom, HealthAnswer, HealthAsk, HealthNotice, Resource, Symptom};
 pub use holdings::Holdings;
 pub use index::{BuildReport, IndexAnswer, IndexAsk, IndexPageEnd, IndexRange};
 pub use list::ListAsk;
@@ -75,10 +75,6 @@ pub use starts::{
 pub use status::{Comparison, KeptHints, Requests, StartStage, Status, StopStage, Task, VnodeSet};
 pub use unbundled::BundleForm;
 pub use upgrade::{Abilities, UpgradeAsk};
-
-/// The version that release 0.1.0 speaks, under the name that it had there.
-#[doc(hidden)]
-pub use starling_types::FIRST_MESSAGE_VERSION as MESSAGE_VERSION;
 
 /// A request with the fields common to all requests.
 #[derive(Clone, Debug, Serialize, Deserialize)]

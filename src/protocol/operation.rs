@@ -230,7 +230,8 @@ pub enum OperationError {
     },
     /// The disk of a replica has less free space than `min_free_bytes`. Nothing was written.
     #[error(
-        "the disk of {node} is nearly full, and no other replica could take the write; free some space or add a node"
+        "the disk of {node} is nearly full, and too few other replicas can take the write; free some space or add a node. \
+         `starling cluster status` names all full disks"
     )]
     DiskFull { node: NodeId },
     /// This node is not yet, or no longer, serving. Nothing was sent.
@@ -337,6 +338,18 @@ pub enum ExactFailure {
          key in the same atomic batch"
     )]
     NotUnique(starling_types::IndexName),
+    /// Nothing was written.
+    #[error(
+        "the unique index {0} is being built, and can't check a new value yet, so nothing was written; retry later. \
+         `starling cluster status` shows the progress"
+    )]
+    IndexBuilding(starling_types::IndexName),
+    /// Nothing was written.
+    #[error(
+        "the unique index {0} can't check this value, so nothing was written; send valid JSON in UTF-8, without NaN, a \
+         Content-Encoding or more than 256 elements in an indexed array, or use a key outside the index's prefix"
+    )]
+    Unindexable(starling_types::IndexName),
     /// Nothing was written.
     #[error(
         "the old or the new values of this atomic batch have more than 8 MiB of rows in the bucket's indexes, so nothing of \

@@ -138,9 +138,11 @@ fn parse_bug(name: &str) -> Result<PlantedBug, String> {
             .chain([PlantedBug::UndoNeverYields, PlantedBug::HandoverNotAwaited])
             .chain([PlantedBug::RoundSharesProbe, PlantedBug::ClockNotOutvoted])
             .chain(PlantedBug::OF_INDEXES)
+            .chain(PlantedBug::OF_UNIQUE_INDEXES)
             .chain(PlantedBug::OF_SESSIONS)
             .chain(PlantedBug::OF_EXACT_SESSIONS)
             .chain(PlantedBug::OF_EXACT_BUCKETS)
+            .chain(PlantedBug::OF_EXACT_PLOTS)
             .chain(PlantedBug::OF_SICK_NODES)
             .chain(PlantedBug::OF_SITES)
     };

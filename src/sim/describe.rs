@@ -47,7 +47,9 @@ fn ask(ask: &KeyAsk) -> String {
         KeyAsk::Turn { path, is_over: false, .. } => format!("turn {}", key(path)),
         KeyAsk::LoneTurn { path, .. } => format!("lone turn {}", key(path)),
         KeyAsk::Turn { path, .. } => format!("end of turn {}", key(path)),
-        KeyAsk::Merge { path, .. } => format!("merge {}", key(path)),
+        KeyAsk::Merge { path, .. } | KeyAsk::MergeFromReserve { path, .. } => {
+            format!("merge {}", key(path))
+        }
         KeyAsk::Mint(extended)
         | KeyAsk::MintAsLastResort(extended)
         | KeyAsk::MintAfterRead(extended, _) => {

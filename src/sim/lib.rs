@@ -51,7 +51,3 @@ pub use run::{Options, RunOutcome, run};
 pub use starling_checkers::linearizability;
 pub use trace::{Detail, Traced};
 pub use world::Selection;
-
-/// The name of [`RunOutcome`] up to release 0.2.0.
-#[doc(hidden)]
-pub use self::RunOutcome as Outcome;

@@ -22,7 +22,6 @@ pub enum Health {
 
 impl Health {
     /// Classifies the error of a failed write.
-    #[doc(hidden)]
     pub fn of_failure(error: &io::Error) -> Self {
         let cause = EngineError::new(error);
         match error.kind() {
@@ -32,7 +31,6 @@ impl Health {
     }
 
     /// Classifies an error of the engine, which reports the system's error only as text.
-    #[doc(hidden)]
     pub fn of_text(cause: EngineError) -> Self {
         let text = cause.to_string();
         let says = |system: &str| text.contains(system);

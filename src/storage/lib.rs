@@ -20,7 +20,6 @@ pub mod frame;
 mod health;
 mod memory;
 mod prepared;
-#[doc(hidden)]
 pub mod priority;
 mod range;
 pub mod schema;
@@ -38,28 +37,18 @@ use starling_types::{FeatureLevel, INDEXES_SINCE, Order, VALUE_FILES_SINCE};
 
 pub use batch::{Batch, BatchEntry};
 pub use cursor::StoreCursor;
-#[doc(hidden)]
 pub use error::HELD_FOLDERS;
 pub use error::{CommitError, EngineError, NotAppliedCause, OpenError, ReadError};
 pub use files::{FileCondition, FileNotice};
 pub use health::{Broken, Doubtful, Health, least_free_bytes};
 pub use memory::{CommitFault, MemoryStore};
 pub use prepared::{Prepared, PreparedFile};
-#[doc(hidden)]
 pub use range::PageBuilder;
 pub use range::{Page, ScanLimit};
 pub use slow_batches::SlowBatches;
 pub use stopwatch::{DiskTimes, Lap, Stopwatch};
 
 pub use starling_types::KeyRange;
-
-/// The name of [`BatchEntry`] in release 0.1.0.
-#[doc(hidden)]
-pub use self::BatchEntry as Change;
-
-/// The name of [`NotAppliedCause`] in release 0.1.0.
-#[doc(hidden)]
-pub use self::NotAppliedCause as Refusal;
 
 /// A future that can be handed to any task.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -577,13 +566,11 @@ pub struct FilePart {
 }
 
 /// The form of a record in [`Space::Outlines`]; `None` for bytes that are no record.
-#[doc(hidden)]
 pub fn outline_of(record: &Bytes) -> Option<Bytes> {
     starling_protocol::causality::Outline::encode(record).ok()
 }
 
 /// The length of a value that was read.
-#[doc(hidden)]
 pub fn bytes_of(found: &Result<Option<Bytes>, ReadError>) -> usize {
     found.as_ref().map_or(0, |value| value.as_ref().map_or(0, Bytes::len))
 }

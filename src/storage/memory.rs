@@ -125,6 +125,11 @@ impl MemoryStore {
         self.state.lock().free_bytes = bytes;
     }
 
+    /// Sets the usual duration of a sync that the store reports. Commits are not delayed.
+    pub fn report_syncs_of(&self, duration: Duration) {
+        self.state.lock().statistics.usual_sync = duration;
+    }
+
     /// Returns a copy with only the synced commits, as a restart after a power cut would find it. This store is
     /// unchanged.
     pub fn crash(&self) -> Self {

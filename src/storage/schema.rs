@@ -43,11 +43,9 @@ pub use index::IndexRows;
 pub const FORMAT: u32 = 1;
 
 /// The bytes of n and partition that all keys of a vnode begin with.
-#[doc(hidden)]
 pub const VNODE_PREFIX_BYTES: usize = 5;
 
 /// The vnode prefix of a key. Keys in the purge date index begin with an extra zero byte, which is included.
-#[doc(hidden)]
 pub fn begin_with_vnode(key: &[u8]) -> &[u8] {
     let has_date = key.first() == Some(&0);
     &key[..key.len().min(VNODE_PREFIX_BYTES + usize::from(has_date))]

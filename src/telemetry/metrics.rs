@@ -300,7 +300,7 @@ impl Metrics {
         self.shared.incomplete_vnodes.set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    /// A write was refused because the free disk space is below the minimum.
+    /// A write was refused because this disk, or those of too many replicas, lack the minimum of free space.
     pub fn writes_refused_disk_full(&self) {
         self.shared.writes_refused.get_or_create(&ReasonLabel { reason: "disk-full" }).inc();
     }

@@ -21,7 +21,6 @@
 mod chain;
 mod credentials;
 mod error;
-#[doc(hidden)]
 pub mod files;
 pub mod invitation;
 pub mod issue;
@@ -29,7 +28,6 @@ mod judge;
 mod newcomers;
 mod proof;
 mod revoked;
-#[doc(hidden)]
 pub mod source;
 mod stream;
 mod subject;

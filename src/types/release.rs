@@ -168,6 +168,19 @@ pub const LEADER_COUNTS_SINCE: FeatureLevel = FeatureLevel(5);
 /// From this level on, the cluster state has the members' `auth`, and whether peers have to prove their credentials.
 pub const GUARD_SINCE: FeatureLevel = FeatureLevel(6);
 
+/// From this level on, a unique index stays until its successor is built, and a write waits for a unique index that
+/// can't check it yet.
+pub const SUCCESSORS_SINCE: FeatureLevel = FeatureLevel(6);
+
+/// From this level on, a node tells its peers that its disk is full.
+pub const ROOM_NOTICES_SINCE: FeatureLevel = FeatureLevel(6);
+
+/// From this level on, a bound fails if the result lacks its field, and an edit with only bounds writes nothing.
+pub const STRICT_BOUNDS_SINCE: FeatureLevel = FeatureLevel(6);
+
+/// From this level on, a node's status has all settings that should be equal.
+pub const SHARED_SETTINGS_SINCE: FeatureLevel = FeatureLevel(6);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 8] =

@@ -64,6 +64,9 @@ settled_time() {
     sleep 3
 }
 
+heading "an exact bucket with members of both releases"
+"$ROOT/tests/checks/check-mixed-group.sh" "$OLD" "$NEW"
+
 heading "two sites of $("$OLD" --version)"
 CLUSTER_BINARY="$OLD" cluster up 3 --sites fra,nyc --secure
 cat "$CLUSTER_DIR"/*/certs/authority.pem >"$WORK/authorities.pem"

@@ -90,7 +90,7 @@ release_with() {
     say "files: $(find "$copy/packages" -type f | wc -l)"
     return $status
 }
-expect 0 '*tested */unpacked/bin/starling and *.tar.gz: packages processors limits chaos*files: 2' release_with ' GLIBC_2.34' 0
+expect 0 '*tested */unpacked/bin/starling and *.tar.gz: release limits chaos*files: 2' release_with ' GLIBC_2.34' 0
 RUSTFLAGS="" expect 0 '*chaos --without processors*files: 2' release_with ' GLIBC_2.4' 0
 expect 1 '*has failed its tests*files: 0' release_with ' GLIBC_2.34' 1
 expect 1 '*needs glibc 2.35*files: 0' release_with ' GLIBC_2.35' 0
@@ -114,16 +114,19 @@ first  quick,default  passes
 second default        passes
 broken slow           fails halfway
 last   slow           passes
+packed release        is no part of full
 remote online         is no part of full"
 step_first() { say "        PASS [   2.500s] (1/2) crate long_test" >>"$TEST_LOG"; }
 step_second() { say "test short_test ... ok <0.300s>" >>"$TEST_LOG"; }
 step_broken() { false; say "went on"; }
 step_last() { :; }
+step_packed() { :; }
 STEPS
 TEST="$WORK/scripts/test.sh"
 expect 0 '*2.5 s*long_test*0.3 s*short_test*first*passed*second*passed*all steps passed*' "$TEST"
 expect 0 $'*== summary\nfirst  *passed * s\nall steps passed*' "$TEST" quick first
 expect 1 $'*== broken\nerror: the step broken has failed\n\n== last*broken*FAILED*last*passed*failed: broken' "$TEST" full
+expect 0 $'*== summary\npacked  *passed * s\nall steps passed*' "$TEST" release
 expect 0 '*broken*left out*Left out: broken' "$TEST" slow --without broken
 expect 0 '*Left out: second broken' "$TEST" --without=broken,second full
 expect 2 "*no size or step 'fast'*" "$TEST" fast
@@ -154,7 +157,7 @@ in_copy commit --quiet --message Copy
 export XDG_CACHE_HOME="$WORK/cache" CARGO_TARGET_DIR="$WORK/target" BROKEN=
 expect 0 '*all checks passed*' "$WORK/.ci/run"
 for step in lints proxies browser chaos; do
-    expect 1 "*== cargo-install*== failed in*output of step_$step*the step $step has failed*" env BROKEN="$step" "$WORK/.ci/run"
+    expect 1 "*== shipped*== failed in*output of step_$step*the step $step has failed*" env BROKEN="$step" "$WORK/.ci/run"
 done
 expect 1 $'*== summary\nchaos  *FAILED*' env BROKEN=chaos "$WORK/.ci/run" chaos
 

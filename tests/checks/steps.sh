@@ -19,17 +19,16 @@ workflow           slow           the hosted workflow
 long-tests         slow           the Rust tests that mostly wait, or play many rounds
 full-disks         slow           the Rust tests that mount a small disk
 python             slow           the Python client
-pages              slow           the commands and the references of the manual, on a cluster
+pages              slow           the commands and the references of the manual, on a cluster of the release build
 book               slow           the manual as a book: its links, pictures and order
 simulator          slow           the simulator's determinism, planted bugs and parsers
 seeds              slow           the seeds of this commit in every family, and those that once failed
-macos              slow           that the compiler accepts all crates for macOS
 advisories         online         the known vulnerabilities of dependencies
 shipped            slow           clippy and rustdoc on the code without the simulator
 licenses           slow           the licences and sources of dependencies
 determinism        slow           the simulator's determinism, with more seeds
 openapi            slow           openapi.json, and a client that is generated from it
-monitoring         slow           the metrics, the alerts and the dashboard
+monitoring         slow           the metrics, the alerts and the dashboard, in the release build
 upgrade            slow           an upgrade under load
 chaos              slow           the scenarios of scripts/chaos.sh, random faults, and that stale reads and lost writes are found
 typescript         slow           the TypeScript client
@@ -45,11 +44,12 @@ s3                 slow           backups in S3
 instructions       slow           the instructions of a GET, a PUT and batches, in the release build
 limits             slow           the limits of docs/limits.md in pairs, on a node with 512 MiB, in the release build
 browser            slow           the web UI, and pages that use the TypeScript client
-processors         slow           the binary on old x86-64 processors
-packages           slow           the files of a release, and the Debian package and the tarball in a fresh Debian 12
-container          slow           the image from the tarball, Compose, and the commands inside containers
-kubernetes         slow           rollouts and drains of deploy/kubernetes, with a real control plane and real nodes
-cargo-install      slow           cargo install, and the Rust client from a crate and from git"
+macos              release        that the compiler accepts all crates for macOS, and only with RocksDB's full syncs
+processors         release        the binary on old x86-64 processors
+packages           release        the files of a release, and the Debian package and the tarball in a fresh Debian 12
+container          release        the image from the tarball, Compose, and the commands inside containers
+kubernetes         release        rollouts and drains of deploy/kubernetes, with a real control plane and real nodes
+cargo-install      release        cargo install, and the Rust client from a crate and from git"
 
 readonly CHECKS="$ROOT/tests/checks" VENV="$TOOLS_DIR/python-$PYTHON_VERSION"
 
@@ -165,6 +165,14 @@ build_binary() {
     cargo test "${TEST_BUILD[@]}" --no-run --quiet --test e2e
 }
 
+# Sets TEST_BINARY to the release build, unless it is set. Unoptimised nodes are too slow for the loads of some steps.
+use_release_binary() {
+    [[ -z "${TEST_BINARY:-}" ]] || return 0
+    ensure_build_tools
+    build release
+    TEST_BINARY="$BINARY"
+}
+
 # Starts three nodes, and sets NODE to the first. test.sh stops them after the step.
 start_cluster() {
     build_binary
@@ -185,7 +193,7 @@ run_pages() {
     local page wrong=()
     for page in README.md docs/{tour,documents,indexes,sessions,exact-buckets,changes,patterns,alerts}.md; do
         # The page before may have just ended a fault, and a node may still take another one for down.
-        "$CLUSTER_BINARY" cluster wait --node "$NODE" >/dev/null
+        "$CLUSTER_BINARY" cluster wait --timeout 2m --node "$NODE" >/dev/null
         python3 "$CHECKS/check-readme.py" "$page" --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$CLUSTER_BINARY")" 2>&1 |
             tee "$WORK/${page##*/}" || wrong+=("$page")
     done
@@ -335,6 +343,7 @@ step_python() {
 }
 
 step_pages() {
+    use_release_binary
     start_cluster
     run_pages
     python3 "$CHECKS/check-reference.py" "$NODE"
@@ -346,15 +355,6 @@ step_book() {
         die "this step needs mdBook 0.5: install it or micromamba, or leave the step out with --without"
     scripts/book.py "$WORK/book"
     python3 "$CHECKS/check-book.py" "$WORK/book"
-}
-
-# Takes the bindings of RocksDB from the build of the tests.
-step_macos() {
-    ensure_build_tools
-    local bindings
-    bindings="$(cargo test "${TEST_BUILD[@]}" --no-run --quiet --test e2e --message-format json-render-diagnostics |
-        sed -n 's/.*"out_dir":"\([^"]*librocksdb-sys[^"]*\)".*/\1/p')"
-    "$CHECKS/check-platform.sh" aarch64-apple-darwin "$bindings"
 }
 
 step_shipped() {
@@ -386,10 +386,8 @@ step_instructions() {
 
 step_limits() {
     ensure_namespaces
-    ensure_build_tools
-    BINARY="${TEST_BINARY:-}"
-    [[ -n "$BINARY" ]] || build release
-    python3 "$CHECKS/check-limits.py" "$BINARY"
+    use_release_binary
+    python3 "$CHECKS/check-limits.py" "$TEST_BINARY"
 }
 
 step_openapi() {
@@ -403,6 +401,7 @@ step_openapi() {
 step_monitoring() {
     ensure_python_tools
     ensure_promtool
+    use_release_binary
     start_cluster
     # Some metrics appear only after requests and failures.
     run_pages
@@ -516,6 +515,21 @@ step_browser() {
     "$VENV/bin/python" "$CHECKS/check-origins.py"
 }
 
+# ---- release
+
+# Takes the bindings of RocksDB from the build of the tests.
+step_macos() {
+    ensure_build_tools
+    local bindings
+    bindings="$(cargo test "${TEST_BUILD[@]}" --no-run --quiet --test e2e --message-format json-render-diagnostics |
+        sed -n 's/.*"out_dir":"\([^"]*librocksdb-sys[^"]*\)".*/\1/p')"
+    "$CHECKS/check-platform.sh" aarch64-apple-darwin "$bindings"
+    if CXXFLAGS_aarch64_apple_darwin=-O2 "$CHECKS/check-platform.sh" aarch64-apple-darwin "$bindings" 2>"$WORK/macos.log"; then
+        die "a build for macOS succeeds without HAVE_FULLFSYNC"
+    fi
+    grep -q HAVE_FULLFSYNC "$WORK/macos.log" || die "the build for macOS has failed for another reason: $(cat "$WORK/macos.log")"
+}
+
 step_processors() {
     [[ "$(uname -m)" == x86_64 && -z "${RUSTFLAGS+set}" ]] ||
         die "this step needs the default build for x86-64, without RUSTFLAGS: leave it out with --without"
@@ -556,7 +570,7 @@ step_cargo_install() {
     "$CHECKS/check-cargo.sh"
 }
 
-# ---- no part of full
+# ---- online, and by name
 
 step_tests() {
     step_short_tests

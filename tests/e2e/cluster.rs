@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
-use starling::types::Release;
+use starling_types::Release;
 use tempfile::TempDir;
 use tokio::time::Instant;
 

@@ -107,6 +107,10 @@ async fn an_export_replaces_no_file_by_mistake() {
     shell.fails("trap '' XFSZ; ulimit -f 2; starling export users all --fresh").await;
     assert_eq!(shell.ok("cat all part").await, before);
     assert_eq!(shell.ok("starling export users all --fresh; wc -l <all").await.trim(), "3");
+    for name in ["all.csv", "all.ndjson.gz"] {
+        shell.fails(&format!("starling export users {name}")).await;
+        assert!(!shell.path(name).exists());
+    }
     shell.ok("starling export empty none; starling export empty none --fresh").await;
 }
 

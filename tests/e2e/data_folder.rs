@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::Value;
-use starling::storage::{OpenError, RocksOptions, RocksStore, Space};
+use starling_rocks::{RocksOptions, RocksStore};
+use starling_storage::{OpenError, Space};
 
 use crate::cluster::Cluster;
 use crate::copies::{copy, put_back, save, start_all};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use serde_json::json;
-use starling::storage::Space;
+use starling_storage::Space;
 use tokio::time::{Instant, timeout};
 
 use crate::cluster::Cluster;

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use starling::storage::Space;
+use starling_storage::Space;
 
 use crate::cluster::Cluster;
 use crate::copies::{put_back, save, start_all};

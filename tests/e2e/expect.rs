@@ -111,21 +111,42 @@ async fn a_check_changes_nothing_and_takes_no_ttl() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bound_without_a_field_gives_a_hint_and_other_buckets_refuse_expect() {
+async fn a_bound_without_a_field_fails_and_other_buckets_refuse_expect() {
     let cluster = started(1).await;
     let mistyped = json!({"increment": {"/stock": -9}, "at_least": {"/stok": 0}});
     let request = edit("shop/item", &mistyped).header("Idempotency-Key", "a");
-    let first = cluster.ask(0, request.clone()).await.expect(200).json();
-    assert!(first["hint"].as_str().is_some_and(|it| it.contains("/stok")), "{first}");
-    assert_eq!(cluster.ask(0, request).await.json(), first);
-    for is_atomic in [false, true] {
-        let edits = [
-            ("other", json!({"increment": {"/n": 1}, "at_least": {"/n": 0}})),
-            ("item", mistyped.clone()),
-        ];
-        let results = &cluster.ask(0, batch(is_atomic, &edits)).await.expect(200).json()["results"];
-        assert_eq!([&results[0]["hint"], &results[1]["hint"]], [&Value::Null, &first["hint"]]);
+    for _ in 0..2 {
+        let refused =
+            cluster.ask(0, request.clone()).await.expect_problem(412, "precondition-failed");
+        assert_eq!(refused.json()["field"], "/stok");
+        assert!(refused.text().contains("Check the spelling"), "{}", refused.text());
     }
+    let edits =
+        [("other", json!({"increment": {"/n": 0}, "at_least": {"/n": 0}})), ("item", mistyped)];
+    for (is_atomic, status, first) in [(true, 412, 424), (false, 200, 200)] {
+        let results =
+            &cluster.ask(0, batch(is_atomic, &edits)).await.expect(status).json()["results"];
+        assert_eq!([&results[0]["status"], &results[1]["status"]], [first, 412]);
+    }
+    for name in ["if_match", "if_none_match"] {
+        let unset = json!({"operations": [{"method": "PUT", "bucket": "shop", "key": "item", "json": 1, name: null}]});
+        cluster
+            .ask(0, Request::json("POST", "/v1/batch", &unset))
+            .await
+            .expect_problem(400, "invalid-request");
+    }
+    cluster.ask(0, Request::get("/v1/kv/shop/item")).await.expect(404);
+
+    let (check, before) =
+        (json!({"at_most": {"/n": 5}}), cluster.ask(0, Request::get("/v1/kv/shop/other")).await);
+    assert_eq!(
+        cluster.ask(0, edit("shop/other", &check)).await.expect(200).header("ETag"),
+        before.header("ETag")
+    );
+    cluster
+        .ask(0, edit("shop/other?ttl=1h", &check))
+        .await
+        .expect_problem(400, "invalid-parameter");
     for (bucket, properties) in
         [("documents", json!({"documents": true})), ("cache", json!({"resolve": "lww"}))]
     {

@@ -199,10 +199,11 @@ async fn a_restore_ends_with_the_indexes_of_the_backup() {
     for bucket in ["users", "plain", "timed"] {
         terminal.ends(0, &format!("index create {bucket} later /v")).await;
     }
-    for option in ["--keep-properties", "--prefix a"] {
-        let line = format!("backup restore saved --bucket users {option} --yes");
-        terminal.fails(&line, &["\" is refused", "not-unique", "indexes alone"]).await;
-    }
+    let part = "backup restore saved --bucket users --prefix a --yes";
+    terminal.fails(part, &[r#"key "ada" of users is left out"#, "by-mail", "restore again"]).await;
+    assert_eq!(terminal.words("find users by-mail").await, "bob ada");
+    terminal.ends(0, "backup restore saved --bucket users --keep-properties --yes").await;
+    assert_eq!(terminal.words("find users by-mail").await, "ada bob");
     terminal.ends(0, "backup restore saved --only-missing").await;
     assert_eq!(terminal.states("users").await, json!({"by-mail": "ready", "later": "ready"}));
 
@@ -214,8 +215,7 @@ async fn a_restore_ends_with_the_indexes_of_the_backup() {
         [Value::Null, Value::Null]
     );
 
-    // Swap the mail addresses again. This time the bucket's properties already match the backup, but the restore must
-    // still keep the unique index from rejecting the keys.
+    // Swap the mail addresses again. This time the bucket's properties already match the backup.
     terminal
         .all(&[
             "delete users ada",
@@ -263,8 +263,11 @@ async fn a_restore_reports_a_failed_index_unless_it_had_failed_in_the_backup() {
     terminal
         .all(&["backup create sound", "delete users ada", r#"put users eve {"mail":"a"}"#])
         .await;
+    terminal.fails("backup restore sound --yes", &[r#"key "ada" of users is left out"#]).await;
+    assert_eq!(terminal.words("find users by-mail").await, "eve bob");
+    terminal.ends(0, "index drop users by-mail --yes").await;
     terminal
-        .fails("backup restore sound --yes", &["its keys are restored", r#""ada""#, r#""eve""#])
+        .fails("backup restore sound --yes", &["an index can't be built", r#""ada""#, r#""eve""#])
         .await;
     assert_eq!(terminal.words("list users").await, "ada bob eve");
 
@@ -272,6 +275,110 @@ async fn a_restore_reports_a_failed_index_unless_it_had_failed_in_the_backup() {
     let stderr = terminal.ends(0, "backup restore failed --yes").await.1;
     assert!(stderr.contains("as it had in the backup"), "{stderr}");
     assert_eq!(terminal.states("users").await, json!({"by-mail": "failed"}));
+    terminal.all(&["delete users eve", "backup restore sound --yes"]).await;
+    assert_eq!(terminal.states("users").await, json!({"by-mail": "ready"}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_changes_a_unique_index_before_it_writes_the_keys() {
+    let cluster = Cluster::start(1).await;
+    let terminal = Terminal::at(cluster.http(0));
+    let narrow = "index create shop i /mail --unique --prefix user/";
+    let order = r#"put shop order/1 {"mail":"a"}"#;
+    terminal
+        .all(&["bucket set shop --exact true", r#"put shop user/old {"mail":NaN}"#, narrow])
+        .await;
+    terminal.all(&[r#"put shop user/ada {"mail":"a"}"#, order, "backup create saved"]).await;
+    terminal.fails(r#"put shop user/new {"mail":NaN}"#, &["wrong-type", "can't check"]).await;
+    let restore = "backup restore saved --yes";
+
+    terminal
+        .all(&["delete shop order/1", "index create shop i /mail --unique --prefix=", restore])
+        .await;
+    assert_eq!(terminal.words("list shop").await, "order/1 user/ada user/old");
+    terminal
+        .all(&["index create shop i /name --unique --yes", r#"put shop user/eve {"mail":"a"}"#])
+        .await;
+    terminal.fails(restore, &["stays as it was"]).await;
+    assert!(terminal.words("index list shop").await.contains("i /name true former"));
+
+    terminal.all(&["bucket drop shop --yes", restore]).await;
+    assert_eq!(terminal.words("list shop").await, "order/1 user/ada user/old");
+    assert_eq!(terminal.states("shop").await, json!({"i": "ready"}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_unique_index_stays_if_its_successor_fails() {
+    let cluster = Cluster::start(1).await;
+    let terminal = Terminal::at(cluster.http(0));
+    let (narrow, wide) = (
+        "index create shop by-mail /mail --unique --prefix user/",
+        "index create shop by-mail /mail --unique --prefix=",
+    );
+    let twin = |bucket: &str| format!(r#"put {bucket} user/eve {{"mail":"a"}}"#);
+    terminal
+        .all(&["bucket set shop --exact true", narrow, r#"put shop user/ada {"mail":"a"}"#])
+        .await;
+    terminal.ends(0, r#"put shop order/1 {"mail":"a"}"#).await;
+    let texts = ["stays as it was", r#""order/1""#, r#""user/ada""#];
+    terminal.fails(wide, &texts).await;
+    let (table, why) = terminal.ends(0, "index list shop").await;
+    assert!(
+        table.contains("former") && table.contains("failed") && why.contains(texts[1]),
+        "{table}{why}"
+    );
+    terminal.ends(2, "index drop shop by-mail").await;
+    terminal
+        .all(&["backup create saved", "backup restore saved --bucket shop --as copy --yes"])
+        .await;
+    for bucket in ["shop", "copy"] {
+        terminal.fails(&twin(bucket), &["not-unique"]).await;
+        assert_eq!(terminal.words(&format!("find {bucket} by-mail")).await, "user/ada");
+    }
+    terminal.ends(0, r#"put shop order/2 {"mail":"a"}"#).await;
+
+    terminal.ends(0, &format!("{narrow} --yes")).await;
+    assert!(
+        terminal.words("index list shop").await.ends_with("PREFIX by-mail /mail true ready user/")
+    );
+    terminal.all(&["delete shop order/1", "delete shop order/2", wide]).await;
+    assert!(terminal.words("index list shop").await.ends_with("STATE by-mail /mail true ready"));
+    terminal.fails(r#"put shop order/1 {"mail":"a"}"#, &["not-unique"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_duplicate_gets_in_while_a_unique_index_is_built_changed_or_restored() {
+    let cluster = Cluster::start(1).await;
+    let terminal = Terminal::at(cluster.http(0));
+    let rows = String::from_iter((0..1_500).map(|n| format!("user/{n:04},m{n:04}\n")));
+    std::fs::write(terminal.folder.path().join("users.csv"), format!("id,mail\n{rows}"))
+        .expect("written");
+    terminal.all(&["bucket set users --exact true", "import users users.csv --key id"]).await;
+    let twin = Request::put("/v1/kv/users/user/0-eve?timeout=30s", r#"{"mail": "m1499"}"#);
+    for line in [
+        USERS[3],
+        "backup create saved",
+        "backup restore saved --fresh --yes",
+        "index create users by-mail /mail --unique --prefix user/ --yes",
+        "index create users by-mail /mail --unique --prefix=",
+    ] {
+        let signing_up = async {
+            while cluster.ask(0, Request::get("/v1/buckets/users")).await.json()["indexes"]
+                .is_null()
+            {
+                assert_eq!(line, USERS[3], "the index is gone");
+            }
+            loop {
+                let status = cluster.ask(0, twin.clone()).await.status;
+                assert!([409, 503].contains(&status), "{status} during {line}");
+            }
+        };
+        tokio::select! {
+            _ = terminal.ends(0, line) => {}
+            () = signing_up => {}
+        }
+    }
+    cluster.ask(0, twin).await.expect_problem(409, "not-unique");
 }
 
 /// A stand-in for a node. `respond` gets the method and the path of each request.
@@ -407,9 +514,9 @@ async fn count_adds_up_the_pages_and_edit_reports_its_conditions() {
     terminal.ends(0, "edit b 0 --expect /status=null --set /status=open").await;
     let stderr = terminal.ends(1, "edit b 0 --expect /status=null --if-match *").await.1;
     assert!(stderr.contains("/status does not have") && !stderr.contains("ETag"), "{stderr}");
-    let (stdout, stderr) =
-        terminal.ends(0, "edit b 0 --increment /left=-9 --at-least /lft=0").await;
-    assert!(stdout == "/left=-8\n" && stderr.contains("/lft limits nothing"), "{stdout}{stderr}");
+    terminal
+        .fails("edit b 0 --increment /left=-9 --at-least /lft=0", &["/lft can't be checked"])
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

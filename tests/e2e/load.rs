@@ -19,9 +19,11 @@ use crate::process::eventually;
 /// The response timeout. It ends requests that were sent to a paused node.
 const PATIENCE: Duration = Duration::from_secs(12);
 
-/// The pause between a client's rounds, unless the test waits for progress. At full speed the clients take a whole
-/// processor, and the nodes slow down their background work for them.
-const PAUSE: Duration = Duration::from_millis(100);
+/// After a round, a client pauses this many times as long as the round took, unless the test waits for progress.
+/// Transitions and repairs have a low priority, so they hardly advance while clients keep all processors busy.
+const PAUSE_FACTOR: u32 = 6;
+const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// The write progress of one client.
 #[derive(Clone, Debug)]
@@ -155,11 +157,13 @@ impl Worker {
 
     async fn run(mut self) -> Written {
         while !self.shared.stop.load(Ordering::SeqCst) {
+            let begun = Instant::now();
             self.write().await;
             self.write().await;
             self.read().await;
             if !self.shared.is_hurried.load(Ordering::SeqCst) {
-                tokio::time::sleep(PAUSE).await;
+                let pause = begun.elapsed() * PAUSE_FACTOR;
+                tokio::time::sleep(pause.clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
             }
         }
         self.written
@@ -248,7 +252,7 @@ pub async fn assert_nothing_lost(cluster: &Cluster, written: &[Written], level: 
 }
 
 /// Retries a request until its consistency level is available.
-async fn reached(cluster: &Cluster, i: usize, request: &Request) -> Answer {
+pub async fn reached(cluster: &Cluster, i: usize, request: &Request) -> Answer {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         let answer = cluster.ask(i, request.clone()).await;

@@ -79,7 +79,8 @@ impl Process {
         Self::spawn(&mut command(arguments), log)
     }
 
-    fn spawn(command: &mut Command, log: &Path) -> Self {
+    /// Like `start`, for a prepared [`command`].
+    pub fn spawn(command: &mut Command, log: &Path) -> Self {
         let open = || File::options().append(true).create(true).open(log).expect("the log opens");
         let child = command.stdout(open()).stderr(open()).spawn().expect("it starts");
         Self { child, log: log.to_owned() }

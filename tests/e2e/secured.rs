@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
-use starling::tls::{PairFiles, trust};
-use starling::types::Release;
+use starling_tls::{PairFiles, trust};
+use starling_types::Release;
 
 use crate::cluster::Cluster;
 use crate::process::{eventually, run};

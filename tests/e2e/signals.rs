@@ -85,7 +85,7 @@ async fn the_command_in_the_log_ends_a_waiting_stop() {
 #[tokio::test]
 async fn sighup_reloads_the_filter_and_wrong_settings_change_nothing() {
     let cluster = Cluster::start(1).await;
-    cluster.write_settings(0, "log.filter = \"info,starling::http=debug\"\n");
+    cluster.write_settings(0, "log.filter = \"info,starling_http=debug\"\n");
     cluster.signal(0, Signal::HUP);
     logs(&cluster, "reloaded log.filter").await;
     cluster.write_settings(0, "log.filter = 5\n");

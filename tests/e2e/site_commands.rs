@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::ports::Port;
-use crate::process::{BINARY, Process, eventually, run};
+use crate::process::{self, BINARY, Process, eventually, run};
 use crate::secured::Secured;
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -88,7 +88,10 @@ async fn start_dev(folder: &Path, base_port: &Port, log: &str) -> Process {
     let (data, port) = (folder.join("dev"), base_port.number());
     let line =
         format!("dev --sites fra,nyc --nodes 1 --base-port {port} --data-dir {}", data.display());
-    let dev = Process::start(&words(&line), &folder.join(log));
+    let mut command = process::command(&words(&line));
+    // `site status` counts each partition at a low priority, which takes too long beside other tests.
+    command.env("STARLING_PARTITIONS", "64");
+    let dev = Process::spawn(&mut command, &folder.join(log));
     until_printed(&dev, "\nready\n").await;
     dev
 }

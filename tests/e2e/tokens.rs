@@ -1,7 +1,7 @@
 //! Context tokens that must be refused, and the length of valid ones.
 
-use starling::protocol::causality::{Context, ContextToken, Dot, MAX_TOKEN_CHARS, TokenKey};
-use starling::types::{ActorId, Bucket, Key, KeyPath};
+use starling_protocol::causality::{Context, ContextToken, Dot, MAX_TOKEN_CHARS, TokenKey};
+use starling_types::{ActorId, Bucket, Key, KeyPath};
 
 use crate::cluster::Cluster;
 use crate::http::{Answer, Connection, Request};

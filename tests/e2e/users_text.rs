@@ -118,7 +118,7 @@ async fn advice_with_an_unprintable_field_can_be_pasted() {
         shell.cluster.ask(0, value).await.expect(204);
     }
     let index = json!({"indexes": {"i": {"fields": [format!("/{field}")], "unique": true}}});
-    shell.cluster.ask(0, Request::json("PATCH", "/v1/buckets/a", &index)).await.expect(200);
+    shell.cluster.ask(0, Request::json("PATCH", "/v1/buckets/a", &index)).await.expect(409);
     shell.ok("until starling cluster status | grep 'index again'; do sleep 0.2; done").await;
     let status = shell.on_terminal("starling cluster status").await;
     assert!(!status.contains("\x1b]0;"), "{status:?}");

@@ -8,7 +8,7 @@ use starling_http::HttpLimits;
 use tokio::time::sleep;
 
 use crate::client::{Client, head};
-use crate::node::{SHORT, Server, Step, limits, one};
+use crate::node::{SHORT, Server, Step, UNSCRIPTED, limits, one};
 
 #[tokio::test]
 async fn invalid_http_gets_a_problem_document() {
@@ -330,7 +330,7 @@ async fn the_largest_request_of_another_site_reaches_a_busy_node() {
     let (mut site, headers) = (server.client().await, [("Content-Type", "application/json")]);
     let reply = site.ask_with(("POST", "/v1/replication/b"), &headers, body.to_string()).await;
     // This error comes from the scripted node, which proves that the request was not rejected as overload.
-    assert_eq!(reply.problem(), "upgrade-unfinished");
+    assert_eq!(reply.json()["detail"], UNSCRIPTED);
 }
 
 /// The fast path rejects a simple request without parsing it fully.

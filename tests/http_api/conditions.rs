@@ -90,17 +90,12 @@ async fn a_tag_that_can_match_nothing_is_pointed_out() {
 const WRITTEN: &str = "Sun, 06 Nov 1994 08:49:37 GMT";
 
 #[tokio::test]
-async fn reads_ignore_if_unmodified_since_and_writes_ignore_if_modified_since() {
+async fn reads_ignore_if_unmodified_since() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let earlier = ("If-Unmodified-Since", "Sun, 06 Nov 1994 08:49:36 GMT");
     let reply = client.ask("GET", "/v1/kv/b/k", &[earlier]).await;
     assert_eq!((reply.status, reply.header("last-modified")), (200, Some(WRITTEN)));
-    for method in ["PUT", "DELETE"] {
-        let since = ("If-Modified-Since", WRITTEN);
-        assert_eq!(client.ask(method, "/v1/kv/b/k", &[since]).await.status, 204);
-        assert_eq!(server.script.last_write().mutation.conditions, []);
-    }
 }
 
 #[tokio::test]
@@ -130,19 +125,55 @@ async fn a_date_becomes_the_condition_that_the_key_is_as_it_was_read() {
 }
 
 #[tokio::test]
-async fn a_date_is_ignored_with_if_match_or_if_it_is_invalid() {
+async fn only_an_entity_tag_takes_the_place_of_a_date() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let date = ("If-Unmodified-Since", WRITTEN);
-    let ignored = [
-        (vec![date, ("If-Match", "*")], vec![Condition::SomethingLive]),
-        (vec![("If-Unmodified-Since", "yesterday")], vec![]),
-    ];
-    for (headers, conditions) in ignored {
-        assert_eq!(client.ask("DELETE", "/v1/kv/b/k", &headers).await.status, 204);
-        assert_eq!(server.script.last_write().mutation.conditions, conditions);
-    }
+    let with_tag = client.ask("DELETE", "/v1/kv/b/k", &[date, ("If-Match", "\"a\"")]).await;
+    assert_eq!(with_tag.status, 204);
     assert!(server.script.gets.lock().expect("no panic").is_empty(), "nothing has to be read");
+    client.ask("DELETE", "/v1/kv/b/k", &[date, ("If-Match", "*")]).await;
+    assert_eq!(server.script.gets.lock().expect("no panic").len(), 1, "the date is checked");
+}
+
+#[tokio::test]
+async fn a_condition_that_a_write_cant_apply_is_refused() {
+    let server = Server::start().await;
+    let mut client = server.client().await;
+    let date = ("If-Unmodified-Since", WRITTEN);
+    let unusable = [
+        vec![("If-Unmodified-Since", "2026-12-01T10:00:00.000Z")],
+        vec![("If-Unmodified-Since", "")],
+        vec![("If-Unmodified-Since", "yesterday"), ("If-Match", "*")],
+        vec![date, date],
+        vec![("If-Modified-Since", WRITTEN)],
+    ];
+    for headers in unusable {
+        for (method, query) in [("PUT", ""), ("DELETE", ""), ("POST", ""), ("PATCH", "?ttl=1h")] {
+            let reply = client.ask(method, &format!("/v1/kv/b/k{query}"), &headers).await;
+            let detail = reply.json()["detail"].to_string();
+            assert!(
+                reply.status == 400 && detail.contains("odified-Since"),
+                "{method} {headers:?}: {detail}"
+            );
+        }
+    }
+    for tags in ["\"*\"", "\"\"", "\"notes.txt\""] {
+        let reply = client.ask("PUT", "/v1/kv/b/k", &[("If-None-Match", tags)]).await;
+        assert_eq!(reply.status, 400, "{tags}");
+    }
+    for (method, path) in
+        [("POST", "/v1/batch"), ("DELETE", "/v1/buckets/b"), ("POST", "/v1/buckets/b/drop")]
+    {
+        for header in [date, ("If-Match", "*")] {
+            let reply = client.ask(method, path, &[header]).await;
+            let detail = reply.json()["detail"].to_string();
+            assert!(
+                reply.status == 400 && detail.contains("for one key"),
+                "{path} {header:?}: {detail}"
+            );
+        }
+    }
 }
 
 #[tokio::test]
@@ -167,11 +198,12 @@ async fn conditions_of_writes_reach_the_node() {
             assert_eq!(conditions, std::slice::from_ref(&condition), "{value}");
         }
     }
-    let both = [("If-Match", "*"), ("If-None-Match", "\"foreign\"")];
+    let tags = format!("\"foreign\", {weak}");
+    let both = [("If-Match", "*"), ("If-None-Match", &tags)];
     assert_eq!(client.ask("PUT", "/v1/kv/b/k", &both).await.status, 204);
     assert_eq!(
         server.script.last_write().mutation.conditions,
-        [Condition::SomethingLive, Condition::SetIsNoneOf(vec![])]
+        [Condition::SomethingLive, Condition::SetIsNoneOf(vec![set])]
     );
 }
 

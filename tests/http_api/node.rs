@@ -1,30 +1,37 @@
 //! A scripted node: returns prepared responses, and records the requests.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use starling_api::buckets::BucketContents;
 use starling_api::log::LogView;
+use starling_api::sites::SitesView;
 use starling_http::{HttpLimits, Load, Observer, Origins, listen, serve};
 use starling_node::memory::Memory;
 use starling_node::operation::{
-    Acks, BucketChange, BucketPatch, Caller, CallerError, ChangeRequest, EtagSet, Get, GetAnswer,
-    List, ListAnswer, ListError, OperationError, Proof, Reached, RecoverRequest, ReplicaOutcome,
-    ReplicaReport, Service, TokenFailure, TopologyError, Write, WriteAnswer, WriteKind,
+    Acks, Atomic, AtomicAnswer, BucketChange, BucketPatch, Caller, CallerError, ChangeRequest,
+    ClusterPatch, EtagSet, ExactFailure, FindError, Follow, FollowError, Follower, Get, GetAnswer,
+    IndexQuery, KeyWatch, LimitsPatch, List, ListAnswer, ListError, MadeToken, NewToken,
+    OperationError, Proof, Reached, RecoverRequest, ReplicaOutcome, ReplicaReport,
+    ReplicationRequest, ReplicationResponse, Service, SiteError, SiteOrder, TokenFailure,
+    TopologyError, Tracer, Write, WriteAnswer, WriteKind,
 };
 use starling_node::view::{
-    BalanceView, BucketView, ClusterView, ExplainReplica, ExplainVersion, ExplainView, HintsView,
-    LevelView, NodeRole, NodeState, NodeView, PairView, PartitionView, PlanView, Readiness,
-    RepairView, RingView, TaskState, TaskView, TasksView,
+    BalanceView, BucketView, ClusterView, ExplainReplica, ExplainVersion, ExplainView, GroupView,
+    HintsView, LevelView, NodeRole, NodeState, NodeView, PairView, PartitionView, PlanView,
+    Readiness, RepairView, RingView, TaskState, TaskView, TasksView,
 };
 use starling_protocol::causality::{
-    Content, Context, Dot, Modified, Resolve, Shown, Text, Value, Version,
+    Content, Context, Dot, Modified, Resolve, Session, Shown, Text, Value, Version,
 };
+use starling_protocol::cluster::{Invited, TokenEntry, TokenError};
 use starling_types::{
-    ActorId, AuthMode, Bucket, Epoch, HlcStamp, InvitationId, KeyPath, Limits, NodeId, RequestId,
-    Serial,
+    ActorId, AuthMode, Bucket, Epoch, HlcStamp, InvitationId, Key, KeyPath, Limits, NodeId,
+    RequestId, Serial, SiteName, TokenId,
 };
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
@@ -37,7 +44,13 @@ pub const VERSION_1: &str = "0000000000000001-1";
 pub const VERSION_2: &str = "0000000000000002-1";
 pub const ACKS: Acks = Acks { got: 2, required: 2, n: 3 };
 
+pub const UNSCRIPTED: &str = "the scripted node has no response to this call";
+
 type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+fn unscripted<'a, T: Send + 'a>() -> BoxFuture<'a, Result<T, TopologyError>> {
+    Box::pin(std::future::ready(Err(TopologyError::Wrong(UNSCRIPTED.into()))))
+}
 
 /// The scripted outcome of one operation.
 pub enum Step {
@@ -383,6 +396,7 @@ impl Service for Script {
             software: None,
             since: None,
             may_stop: true,
+            stop_waits_while: None,
             tls: None,
             starting: false,
             auth: None,
@@ -442,6 +456,8 @@ impl Service for Script {
             declared: false,
             indexes: <_>::default(),
             index_states: <_>::default(),
+            former_indexes: <_>::default(),
+            index_failures: <_>::default(),
             dropping: None,
             last_drop: None,
             next_n: None,
@@ -583,6 +599,172 @@ impl Service for Script {
 
     fn wall_ms(&self) -> u64 {
         784_111_777_042
+    }
+
+    fn get_all(&self, gets: Vec<Get>) -> BoxFuture<'_, Vec<Result<GetAnswer, OperationError>>> {
+        Box::pin(join_all(gets.into_iter().map(|get| self.get(get))))
+    }
+
+    fn write_all(
+        &self,
+        writes: Vec<Write>,
+    ) -> BoxFuture<'_, Vec<Result<WriteAnswer, OperationError>>> {
+        Box::pin(join_all(writes.into_iter().map(|write| self.write(write))))
+    }
+
+    fn atomic(&self, atomic: Atomic) -> BoxFuture<'_, Result<AtomicAnswer, OperationError>> {
+        Box::pin(std::future::ready(Err(ExactFailure::NotExact(atomic.bucket).into())))
+    }
+
+    fn exact_group<'a>(&'a self, _: &'a Bucket) -> BoxFuture<'a, Option<GroupView>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    fn find(&self, list: List, query: IndexQuery) -> BoxFuture<'_, Result<ListAnswer, FindError>> {
+        Box::pin(std::future::ready(Err(FindError::NoSuchIndex(
+            list.selection.bucket,
+            query.index,
+        ))))
+    }
+
+    fn add_index_states<'a>(
+        &'a self,
+        _: Vec<(&'a Bucket, &'a mut BucketView)>,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    fn follow(&self, follow: Follow) -> Result<Box<dyn Follower>, FollowError> {
+        Err(FollowError::Off(follow.bucket))
+    }
+
+    fn watch_key(&self, _: KeyPath) -> Result<Box<dyn KeyWatch>, FollowError> {
+        Err(FollowError::LevelTooLow)
+    }
+
+    fn open_session(&self, _: &str, _: &Bucket, _: Option<&Key>) -> Result<Session, TokenFailure> {
+        Err(OperationError::LevelTooLow("a request can have a session".into()).into())
+    }
+
+    fn overview(&self) -> BoxFuture<'_, Result<ClusterView, OperationError>> {
+        Box::pin(std::future::ready(self.cluster()))
+    }
+
+    fn repair_of_all(&self) -> BoxFuture<'_, Result<RepairView, OperationError>> {
+        Box::pin(std::future::ready(self.repair()))
+    }
+
+    fn tasks_of(
+        &self,
+        _: NodeId,
+    ) -> BoxFuture<'_, Result<Option<TasksView<String>>, OperationError>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
+    fn acknowledge_alarms(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn choose_copy(&self, bucket: Bucket, _: NodeId) -> BoxFuture<'_, Result<(), TopologyError>> {
+        let wrong = TopologyError::Wrong(format!("bucket {bucket} is not exact"));
+        Box::pin(std::future::ready(Err(wrong)))
+    }
+
+    fn has_more_buckets_than(&self, _count: usize) -> bool {
+        false
+    }
+
+    fn census(&self) -> BoxFuture<'_, Result<BTreeMap<Bucket, BucketContents>, OperationError>> {
+        Box::pin(std::future::ready(Ok(BTreeMap::new())))
+    }
+
+    fn finish_upgrade(&self) -> BoxFuture<'_, Result<u8, TopologyError>> {
+        let no_upgrade = TopologyError::Unfinished("nodes of a later release".into());
+        Box::pin(std::future::ready(Err(no_upgrade)))
+    }
+
+    fn set_up_bucket(
+        &self,
+        _: Bucket,
+        _: BucketPatch,
+        _is_whole: bool,
+    ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>> {
+        unscripted()
+    }
+
+    fn drop_bucket(&self, _: Bucket) -> BoxFuture<'_, Result<BucketView, TopologyError>> {
+        unscripted()
+    }
+
+    fn sites(&self) -> Result<SitesView, OperationError> {
+        Ok(SitesView::default())
+    }
+
+    fn change_site(
+        &self,
+        name: SiteName,
+        _: SiteOrder,
+    ) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(std::future::ready(Err(SiteError::Unknown(name).into())))
+    }
+
+    fn rejoin_sites(&self) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    fn answer_site(
+        &self,
+        _: Bucket,
+        _: ReplicationRequest,
+    ) -> BoxFuture<'_, Result<ReplicationResponse, TopologyError>> {
+        unscripted()
+    }
+
+    fn patch_cluster(&self, _: ClusterPatch) -> BoxFuture<'_, Result<(), TopologyError>> {
+        unscripted()
+    }
+
+    fn note_backup(&self) -> BoxFuture<'_, Result<(), TopologyError>> {
+        unscripted()
+    }
+
+    fn note_histories(
+        &self,
+        _ages_ms: Option<BTreeMap<Bucket, u64>>,
+    ) -> BoxFuture<'_, Result<(), TopologyError>> {
+        unscripted()
+    }
+
+    fn invited(&self, _id: InvitationId) -> Result<Option<Invited>, OperationError> {
+        Ok(None)
+    }
+
+    fn revoked(&self) -> Result<BTreeMap<Serial, u64>, OperationError> {
+        Ok(BTreeMap::new())
+    }
+
+    fn tokens(&self) -> Vec<(TokenId, Arc<TokenEntry>)> {
+        Vec::new()
+    }
+
+    fn create_token(&self, _: NewToken) -> BoxFuture<'_, Result<MadeToken, TopologyError>> {
+        unscripted()
+    }
+
+    fn limit_token(
+        &self,
+        id: TokenId,
+        _: LimitsPatch,
+    ) -> BoxFuture<'_, Result<Arc<TokenEntry>, TopologyError>> {
+        Box::pin(std::future::ready(Err(TokenError::Unknown(id).into())))
+    }
+
+    fn revoke_token(&self, id: TokenId) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(std::future::ready(Err(TokenError::Unknown(id).into())))
+    }
+
+    fn tracer(&self) -> Option<&Tracer> {
+        None
     }
 }
 

@@ -40,13 +40,17 @@ fn seeds_for(bug: PlantedBug) -> Range<u64> {
         PLOTS_FROM..PLOTS_FROM + 4 * exact::PLOT_COUNT
     } else if PlantedBug::OF_DOCUMENTS.contains(&bug) {
         EDITORS_FROM..EDITORS_FROM + 200
-    } else if PlantedBug::OF_INDEXES.contains(&bug) {
+    } else if PlantedBug::OF_INDEXES.contains(&bug) || PlantedBug::OF_UNIQUE_INDEXES.contains(&bug)
+    {
         FINDERS_FROM..FINDERS_FROM + 200
     } else if PlantedBug::OF_SESSIONS.contains(&bug) || PlantedBug::OF_EXACT_SESSIONS.contains(&bug)
     {
         SESSIONS_FROM..SESSIONS_FROM + 200
     } else if PlantedBug::OF_SICK_NODES.contains(&bug) {
         SICK_FROM..SICK_FROM + 200
+    } else if bug == PlantedBug::PurgeWithoutProof {
+        // The purge has to overtake the repair of a replica that has missed a deletion, which few seeds bring about.
+        0..1_000
     } else {
         0..200
     }
@@ -94,6 +98,7 @@ fn finds(seed: u64, bug: PlantedBug) -> bool {
     let is_exact = PlantedBug::OF_EXACT_BUCKETS.contains(&bug)
         || PlantedBug::OF_SICK_NODES.contains(&bug)
         || PlantedBug::OF_EXACT_PLOTS.contains(&bug)
+        || PlantedBug::OF_UNIQUE_INDEXES.contains(&bug)
         || PlantedBug::OF_EXACT_SESSIONS.contains(&bug);
     let outcome = match is_exact {
         true => exact::run(seed, &options),
@@ -127,6 +132,7 @@ fn every_planted_bug_is_found() {
         &PlantedBug::OF_CHANGES,
         &PlantedBug::OF_DOCUMENTS,
         &PlantedBug::OF_INDEXES,
+        &PlantedBug::OF_UNIQUE_INDEXES,
         &PlantedBug::OF_SESSIONS,
         &PlantedBug::OF_EXACT_SESSIONS,
         &PlantedBug::OF_EXACT_BUCKETS,

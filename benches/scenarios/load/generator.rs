@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use anyhow::Context;
 use hdrhistogram::Histogram;
-use starling::load::keys::{Distribution, Keys};
-use starling::load::request::Target;
-use starling::load::run::Measured as Run;
-use starling::load::values::{ValueSizes, Values};
-use starling::load::workload::Workload as Requests;
-use starling::load::{Length, Pace, Plan as Running, run};
-use starling::types::Bucket;
+use starling_load::keys::{Distribution, Keys};
+use starling_load::request::Target;
+use starling_load::run::Measured as Run;
+use starling_load::values::{ValueSizes, Values};
+use starling_load::workload::Workload as Requests;
+use starling_load::{Length, Pace, Plan as Running, run};
+use starling_types::Bucket;
 use tokio_util::sync::CancellationToken;
 
 use super::plan::{Mix, Plan, Row};

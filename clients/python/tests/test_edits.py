@@ -140,6 +140,27 @@ def test_an_increment_must_be_an_integer(amount: Any) -> None:
     assert not world.sent
 
 
+@pytest.mark.parametrize("name", ["expect", "at_least", "at_most"])
+def test_a_condition_that_is_none_is_rejected(name: str) -> None:
+    world = World(counted)
+    given: dict[str, Any] = {"increment": {"/n": -1}, name: None}
+    with pytest.raises(TypeError, match=f"{name} is None"):
+        world.run(world.calls.edit("k", given))
+    with pytest.raises(TypeError, match=f"{name} is None"):
+        Atomic(world.run, world.calls).edit("k", **given)
+    assert not world.sent
+
+
+def test_an_if_exists_that_is_none_is_rejected() -> None:
+    world = World(counted)
+    unset: Any = None
+    with pytest.raises(TypeError, match="if_exists is True or False"):
+        world.run(world.calls.edit("k", {"increment": {"/n": 1}}, if_exists=unset))
+    with pytest.raises(TypeError, match="if_exists is True or False"):
+        Atomic(world.run, world.calls).delete("k", if_exists=unset)
+    assert not world.sent
+
+
 def test_an_edit_sends_only_the_given_operations_and_keeps_all_digits() -> None:
     large = 2**63 - 1
     world = World(lambda *_: answer(200, {"counters": {"/n": large}}))

@@ -16,11 +16,11 @@ export interface Edit {
     /** Removes fields. */
     readonly delete?: readonly string[] | undefined;
     /** In an exact bucket: the edit fails with a `Conflict` unless the fields have these values before it. `null` also matches a missing field. */
-    readonly expect?: ByPath<unknown> | undefined;
+    readonly expect?: ByPath<unknown>;
     /** In an exact bucket: the edit fails with a `Conflict` if a number of the result is less. */
-    readonly at_least?: ByPath<number | undefined> | undefined;
+    readonly at_least?: ByPath<number>;
     /** In an exact bucket: the edit fails with a `Conflict` if a number of the result is greater. */
-    readonly at_most?: ByPath<number | undefined> | undefined;
+    readonly at_most?: ByPath<number>;
 }
 /** The incremented numbers, by their paths. Reading one beyond 2^53 throws `InvalidValue`, although the edit was applied. */
 export type Counters = ByPath<number>;
@@ -29,7 +29,7 @@ export interface EncodedEdit {
     readonly json: string;
     readonly incremented: readonly string[];
     readonly hasExpect: boolean;
-    /** The edit has `expect`, and changes no field. So the client's default `ttl` does not apply. */
+    /** The edit has a condition, and changes no field. So the client's default `ttl` does not apply. */
     readonly isCheck: boolean;
 }
 /** Encodes an edit. Throws a `TypeError` for a wrong one. */

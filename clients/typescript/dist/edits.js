@@ -7,7 +7,9 @@ import { parseJson } from "./seen.js";
 import { bytesOf } from "./values/codec.js";
 import { keepIntegers, writeJson } from "./values/json.js";
 import { conditionOf, conflictTextOf } from "./writing.js";
-const OPERATIONS = ["increment", "add", "remove", "set", "delete", "expect", "at_least", "at_most"];
+const CHANGES = ["increment", "add", "remove", "set", "delete"];
+const CONDITIONS = ["expect", "at_least", "at_most"];
+const OPERATIONS = [...CHANGES, ...CONDITIONS];
 /** Encodes an edit. Throws a `TypeError` for a wrong one. */
 export function encodeEdit(edit) {
     if (!isObject(edit)) {
@@ -23,20 +25,28 @@ export function encodeEdit(edit) {
             throw new TypeError(`the increment of ${path} must be a safe integer, not ${String(amount)}`);
         }
     }
-    for (const [path, expected] of Object.entries(edit.expect ?? {})) {
-        // JSON would leave the path out, and the edit would lose its condition.
-        if (expected === undefined) {
-            throw new TypeError(`expect has undefined for ${path}: use null for a missing field`);
-        }
-    }
-    const changes = [edit.increment, edit.add, edit.remove, edit.set, edit.delete];
-    const hasEntries = (operands) => Object.values(operands ?? {}).some((it) => it !== undefined);
+    checkConditions(edit);
+    const hasEntries = (name) => Object.values(edit[name] ?? {}).some((it) => it !== undefined);
     return {
         json: writeJson(edit),
         incremented: amounts.map(([path]) => path),
         hasExpect: Boolean(edit.expect),
-        isCheck: hasEntries(edit.expect) && !changes.some(hasEntries),
+        isCheck: CONDITIONS.some(hasEntries) && !CHANGES.some(hasEntries),
     };
+}
+/** Rejects `undefined` in a condition. JSON would leave it out, and the edit would be applied without it. */
+function checkConditions(edit) {
+    for (const name of CONDITIONS) {
+        if (name in edit && edit[name] === undefined) {
+            throw new TypeError(`${name} is undefined; leave it out for an edit without this condition`);
+        }
+        for (const [path, operand] of Object.entries(edit[name] ?? {})) {
+            if (operand !== undefined)
+                continue;
+            const remedy = name === "expect" ? "use null for a missing field" : "use a number";
+            throw new TypeError(`${name} has undefined for ${path}: ${remedy}`);
+        }
+    }
 }
 /** Reads the counters of a response. Returns `undefined` if the response can't come from a node. */
 export function countersIn(response, { incremented }, key) {

@@ -37,8 +37,8 @@ export interface TouchOptions extends CallOptions {
 }
 /** The options of `delete`. */
 export interface DeleteOptions extends TouchOptions {
-    /** Requires that the key has a value. It can't be combined with `replaces`. */
-    readonly ifExists?: boolean | undefined;
+    /** Requires that the key has a value. It can't be combined with `replaces`, and `undefined` is rejected. */
+    readonly ifExists?: boolean;
 }
 /** The options of `create`. */
 export interface CreateOptions extends WriteOptions, Attributes {

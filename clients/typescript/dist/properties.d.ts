@@ -10,7 +10,7 @@ export interface IndexDefinition {
     /** Only keys with this prefix are indexed. If left out, it stays as it is; `null` or `""` removes it. */
     readonly prefix?: string | null | undefined;
 }
-/** `failed`: a unique index has found two keys with the same values, and enforces nothing. */
+/** `failed`: a unique index has found two keys with the same values. Only an earlier declaration is enforced. */
 export type IndexState = "ready" | "building" | "failed";
 /** The limits of a bucket. All except `stored_bytes` hold on each node. */
 export interface Limits {

@@ -6,6 +6,13 @@ const READING = new Set(["GET", "HEAD"]);
 const KEYS = /^\/v1\/kv(64)?\//;
 /** Other paths refuse the parameter. */
 const TAKES_TIMEOUT = /^\/v1\/(kv(64)?\/|keys\/|batch(\?|$))/;
+/** Rejects other forms of headers, which would be sent as none, and so without their conditions. */
+function checkedHeaders(headers) {
+    if (Symbol.iterator in headers || Object.values(headers).some((it) => it === undefined)) {
+        throw new TypeError('headers is an object of texts, such as { "If-None-Match": "*" }');
+    }
+    return headers;
+}
 /** Adds each default header that is not set yet, ignoring case. */
 function withDefaults(named, defaults) {
     const known = new Set(Object.keys(named).map((name) => name.toLowerCase()));
@@ -29,7 +36,7 @@ export async function request(origin, method, path, options) {
         method: verb,
         path,
         parameters: TAKES_TIMEOUT.test(path) && !path.includes("timeout=") ? { timeout: true } : {},
-        headers: withDefaults(options.headers ?? {}, {
+        headers: withDefaults(checkedHeaders(options.headers ?? {}), {
             ...(isJson ? { "Content-Type": "application/json" } : {}),
             ...(KEYS.test(path) && !isRead ? { "Idempotency-Key": id } : {}),
         }),

@@ -26,11 +26,11 @@ export interface Edit {
   /** Removes fields. */
   readonly delete?: readonly string[] | undefined;
   /** In an exact bucket: the edit fails with a `Conflict` unless the fields have these values before it. `null` also matches a missing field. */
-  readonly expect?: ByPath<unknown> | undefined;
+  readonly expect?: ByPath<unknown>;
   /** In an exact bucket: the edit fails with a `Conflict` if a number of the result is less. */
-  readonly at_least?: ByPath<number | undefined> | undefined;
+  readonly at_least?: ByPath<number>;
   /** In an exact bucket: the edit fails with a `Conflict` if a number of the result is greater. */
-  readonly at_most?: ByPath<number | undefined> | undefined;
+  readonly at_most?: ByPath<number>;
 }
 
 /** The incremented numbers, by their paths. Reading one beyond 2^53 throws `InvalidValue`, although the edit was applied. */
@@ -41,11 +41,13 @@ export interface EncodedEdit {
   readonly json: string;
   readonly incremented: readonly string[];
   readonly hasExpect: boolean;
-  /** The edit has `expect`, and changes no field. So the client's default `ttl` does not apply. */
+  /** The edit has a condition, and changes no field. So the client's default `ttl` does not apply. */
   readonly isCheck: boolean;
 }
 
-const OPERATIONS = ["increment", "add", "remove", "set", "delete", "expect", "at_least", "at_most"];
+const CHANGES = ["increment", "add", "remove", "set", "delete"] as const;
+const CONDITIONS = ["expect", "at_least", "at_most"] as const;
+const OPERATIONS: readonly string[] = [...CHANGES, ...CONDITIONS];
 
 /** Encodes an edit. Throws a `TypeError` for a wrong one. */
 export function encodeEdit(edit: Edit): EncodedEdit {
@@ -62,21 +64,29 @@ export function encodeEdit(edit: Edit): EncodedEdit {
       throw new TypeError(`the increment of ${path} must be a safe integer, not ${String(amount)}`);
     }
   }
-  for (const [path, expected] of Object.entries(edit.expect ?? {})) {
-    // JSON would leave the path out, and the edit would lose its condition.
-    if (expected === undefined) {
-      throw new TypeError(`expect has undefined for ${path}: use null for a missing field`);
-    }
-  }
-  const changes = [edit.increment, edit.add, edit.remove, edit.set, edit.delete];
-  const hasEntries = (operands: object | undefined) =>
-    Object.values(operands ?? {}).some((it) => it !== undefined);
+  checkConditions(edit);
+  const hasEntries = (name: keyof Edit) =>
+    Object.values(edit[name] ?? {}).some((it) => it !== undefined);
   return {
     json: writeJson(edit),
     incremented: amounts.map(([path]) => path),
     hasExpect: Boolean(edit.expect),
-    isCheck: hasEntries(edit.expect) && !changes.some(hasEntries),
+    isCheck: CONDITIONS.some(hasEntries) && !CHANGES.some(hasEntries),
   };
+}
+
+/** Rejects `undefined` in a condition. JSON would leave it out, and the edit would be applied without it. */
+function checkConditions(edit: Edit): void {
+  for (const name of CONDITIONS) {
+    if (name in edit && edit[name] === undefined) {
+      throw new TypeError(`${name} is undefined; leave it out for an edit without this condition`);
+    }
+    for (const [path, operand] of Object.entries(edit[name] ?? {})) {
+      if (operand !== undefined) continue;
+      const remedy = name === "expect" ? "use null for a missing field" : "use a number";
+      throw new TypeError(`${name} has undefined for ${path}: ${remedy}`);
+    }
+  }
 }
 
 /** Reads the counters of a response. Returns `undefined` if the response can't come from a node. */

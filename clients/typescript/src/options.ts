@@ -49,8 +49,8 @@ export interface TouchOptions extends CallOptions {
 
 /** The options of `delete`. */
 export interface DeleteOptions extends TouchOptions {
-  /** Requires that the key has a value. It can't be combined with `replaces`. */
-  readonly ifExists?: boolean | undefined;
+  /** Requires that the key has a value. It can't be combined with `replaces`, and `undefined` is rejected. */
+  readonly ifExists?: boolean;
 }
 
 /** The options of `create`. */
@@ -156,7 +156,6 @@ const KINDS: Readonly<Record<string, Kind>> = {
     (value) => typeof value === "object" && !(Symbol.iterator in Object(value)),
     'an object such as { owner: "ada" }',
   ],
-  ifExists: [(value) => typeof value === "boolean", "true or false"],
   missIfDown: [(value) => typeof value === "boolean", "true or false"],
   encode: [isFunction, "a function"],
   decode: [isFunction, "a function"],

@@ -19,6 +19,16 @@ const KEYS = /^\/v1\/kv(64)?\//;
 /** Other paths refuse the parameter. */
 const TAKES_TIMEOUT = /^\/v1\/(kv(64)?\/|keys\/|batch(\?|$))/;
 
+/** Rejects other forms of headers, which would be sent as none, and so without their conditions. */
+function checkedHeaders(
+  headers: Readonly<Record<string, string>>,
+): Readonly<Record<string, string>> {
+  if (Symbol.iterator in headers || Object.values(headers).some((it) => it === undefined)) {
+    throw new TypeError('headers is an object of texts, such as { "If-None-Match": "*" }');
+  }
+  return headers;
+}
+
 /** Adds each default header that is not set yet, ignoring case. */
 function withDefaults(
   named: Readonly<Record<string, string>>,
@@ -53,7 +63,7 @@ export async function request(
       method: verb,
       path,
       parameters: TAKES_TIMEOUT.test(path) && !path.includes("timeout=") ? { timeout: true } : {},
-      headers: withDefaults(options.headers ?? {}, {
+      headers: withDefaults(checkedHeaders(options.headers ?? {}), {
         ...(isJson ? { "Content-Type": "application/json" } : {}),
         ...(KEYS.test(path) && !isRead ? { "Idempotency-Key": id } : {}),
       }),

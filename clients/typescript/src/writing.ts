@@ -107,6 +107,9 @@ export function conflictTextOf(
 
 /** Converts `replaces` or `ifExists` to a condition. */
 export function conditionOf(key: Key, options: DeleteOptions): Condition | undefined {
+  if ("ifExists" in options && typeof options.ifExists !== "boolean") {
+    throw new TypeError(`ifExists is true or false, not ${options.ifExists}`);
+  }
   if (!("replaces" in options)) return options.ifExists ? { "If-Match": "*" } : undefined;
   if (options.ifExists) throw new TypeError("use either replaces or ifExists, not both");
   const { replaces } = options;

@@ -133,10 +133,40 @@ test("the entry of an edit in a batch has counters and no value", async () => {
   assert.throws(() => edited?.value, /TypeError: .*add a get/);
 });
 
-test("an expected value that is undefined is rejected, and nothing is sent", async () => {
+test("a condition that is undefined is rejected, and nothing is sent", async () => {
+  const { counts, sent } = mocked();
+  for (const name of ["expect", "at_least", "at_most"]) {
+    for (const condition of [{ "/n": undefined }, undefined]) {
+      const edit = { [name]: condition, increment: { "/n": -1 } };
+      const error = new RegExp(`TypeError: ${name} (has|is) undefined`);
+      await assert.rejects(counts.edit("k", edit), error);
+      assert.throws(() => counts.atomic().edit("k", edit), error);
+    }
+  }
+  assert.equal(sent.length, 0);
+});
+
+test("an ifExists that is undefined or null is rejected, and nothing is sent", async () => {
+  const { counts, sent } = mocked();
+  const error = /TypeError: ifExists is true or false/;
+  for (const ifExists of [undefined, null]) {
+    const options = { ifExists } as never;
+    await assert.rejects(counts.put("k", 1, options), error);
+    await assert.rejects(counts.delete("k", options), error);
+    await assert.rejects(counts.increment("k", "/n", 1, options), error);
+    assert.throws(() => counts.atomic().put("k", 1, options), error);
+    assert.throws(() => counts.atomic().delete("k", options), error);
+    assert.throws(() => counts.atomic().increment("k", "/n", 1, options), error);
+  }
+  assert.equal(sent.length, 0);
+});
+
+test("headers of another form than an object of texts are rejected", async () => {
   const fetch = async () => assert.fail("a request was sent");
-  const bucket = new Client("http://127.0.0.1:1", { fetch }).json("b");
-  const edit = { expect: { "/owner": undefined }, set: { "/owner": "ada" } };
-  await assert.rejects(bucket.edit("k", edit), /TypeError: expect has undefined for \/owner/);
-  assert.throws(() => bucket.atomic().edit("k", edit), TypeError);
+  const db = new Client("http://127.0.0.1:1", { fetch });
+  const pairs: [string, string][] = [["If-None-Match", "*"]];
+  for (const headers of [new Headers(pairs), pairs, { "If-Match": undefined }]) {
+    const sending = db.request("PUT", "/v1/kv/b/k", { json: 1, headers } as never);
+    await assert.rejects(sending, /TypeError: headers is an object of texts/);
+  }
 });

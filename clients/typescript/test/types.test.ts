@@ -58,11 +58,12 @@ const parse = (data: unknown) => data as Todo[];
 const lists = db.json("lists", { default: [], decode: parse, merge: (a, b) => [...a, ...b] });
 console.log(day, (await lists.value("a"))[0]?.note);
 `,
-  "every bound may be undefined": `
+  "a bound of a list may be undefined, but no bound of an edit": `
 const open = { start: undefined, end: undefined, limit: undefined };
 await todos.page(undefined, open);
 await todos.findPage("by-text", undefined, { ...open, prefix: undefined });
-await todos.edit("a", { increment: { "/n": 1 }, at_least: { "/n": undefined }, at_most: undefined });
+// @ts-expect-error The edit would lose its condition.
+await todos.edit("a", { increment: { "/n": 1 }, at_least: { "/n": undefined } });
 `,
   "what was written for 0.2.0": `
 const first: Entry<Todo | undefined, Todo> = await todos.get("a");

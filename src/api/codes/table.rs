@@ -461,7 +461,7 @@ pub static ABOUT: [About; 67] = [
         StatusCode::CONFLICT,
         "The index could not be built",
         [
-            "The index is unique, and two keys had the same values when it was built. It enforces nothing.",
+            "The index is unique, and two keys had the same values when it was built. This declaration enforces nothing.",
             "Change or delete one of the keys that the detail names, and declare the index again.",
         ],
     ),
@@ -665,7 +665,7 @@ pub static ABOUT: [About; 67] = [
             StatusCode::SERVICE_UNAVAILABLE,
             "The index is being built",
             [
-                "Too few replicas have indexed all their keys, so a query could miss some.",
+                "Too few replicas have indexed all their keys, so a query could miss some, or a write could make a duplicate in a unique index.",
                 "Retry later. `starling cluster status` shows the progress.",
             ],
         ),
@@ -741,7 +741,7 @@ pub static ABOUT: [About; 67] = [
             StatusCode::INSUFFICIENT_STORAGE,
             "The disk is nearly full",
             [
-                "The free space is below storage.min_free_bytes. Nothing was written; reads still \
+                "The free space has fallen below storage.min_free_bytes, and is not well above it again. Nothing was written; reads still \
                  work, and deletions until half of that space is used up.",
                 "Delete values that nobody needs, free some other space, or add a node. `starling cluster status` \
                  says whether expired values take the space.",

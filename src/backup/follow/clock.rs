@@ -20,9 +20,6 @@ const MARGIN: Duration = Duration::from_millis(100);
 /// The cluster notices a node's wrong clock within this time.
 const NOTICED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Most nodes outvote a clock that is wrong by more than this.
-const OUTVOTED_BEYOND_MS: u64 = 5_000;
-
 /// The time in a response of `GET /v1/cluster`.
 #[derive(Clone, Copy, Debug)]
 pub struct ReportedTime {
@@ -37,14 +34,10 @@ impl ReportedTime {
         let time = time.context("the node does not report its time: upgrade it")?;
         let own = view.nodes.iter().find(|node| node.id == view.this_node);
         // A node that the others outvote reports their time already.
-        let is_corrected = |ms: &i64| {
-            view.feature_level >= CLOCK_VOTES_SINCE.get()
-                && view.nodes.len() > 2
-                && ms.unsigned_abs() > OUTVOTED_BEYOND_MS
-        };
+        let is_corrected = view.feature_level >= CLOCK_VOTES_SINCE.get() && view.nodes.len() > 2;
         let ahead_ms = own
             .and_then(|node| node.status.as_ref()?.clock_ahead_ms)
-            .filter(|ms| !is_corrected(ms))
+            .filter(|_| !is_corrected)
             .unwrap_or_default();
         Ok(Self { time: time - time::Duration::milliseconds(ahead_ms), asked })
     }
@@ -100,16 +93,29 @@ mod tests {
 
     use super::*;
 
-    fn hour_ahead(noticed_ms: Option<i64>) -> ReportedTime {
-        let time = (OffsetDateTime::now_utc() + time::Duration::HOUR).format(&Rfc3339).unwrap();
-        let mut view = ClusterView { time: Some(time), ..crate::tests::cluster_view(&["up"]) };
+    fn view_at(time: OffsetDateTime, states: &[&str], noticed_ms: Option<i64>) -> ClusterView {
+        let time = time.format(&Rfc3339).unwrap();
+        let mut view = ClusterView { time: Some(time), ..crate::tests::cluster_view(states) };
         let status = json!({
             "age_seconds": 0, "started": "", "disk_bytes": 0, "takes_writes": true, "incomplete_partitions": 0, "damaged_keys": 0,
             "alarms": [], "hints": 0, "hint_bytes": 0, "oldest_proof_seconds": 0, "overloaded": false, "latency_ms": {},
             "requests": {"reads": 0, "writes": 0, "refused": 0, "failed": 0}, "clock_ahead_ms": noticed_ms
         });
         view.nodes[0].status = serde_json::from_value(status).unwrap();
+        view
+    }
+
+    fn hour_ahead(noticed_ms: Option<i64>) -> ReportedTime {
+        let view = view_at(OffsetDateTime::now_utc() + time::Duration::HOUR, &["up"], noticed_ms);
         ReportedTime::of(&view, Instant::now()).unwrap()
+    }
+
+    #[test]
+    fn the_time_of_an_outvoted_node_is_not_corrected_twice() {
+        let time = OffsetDateTime::UNIX_EPOCH + time::Duration::HOUR;
+        let mut view = view_at(time, &["up"; 3], Some(4_000));
+        view.feature_level = CLOCK_VOTES_SINCE.get();
+        assert_eq!(ReportedTime::of(&view, Instant::now()).unwrap().time, time);
     }
 
     #[tokio::test(start_paused = true)]

@@ -256,7 +256,7 @@ impl<'a> Follower<'a> {
         let keep = if self.options.may_shorten { asked } else { remembered };
         if self.keep.replace(keep) != keep && keep.ms() > asked.ms() {
             let warning = format!(
-                "warning: {} was recorded with a longer retention, so the recorder keeps {keep} and not {asked}. Start it \
+                "warning: {} has kept more so far, so the recorder keeps {keep} and not {asked}. Start it \
                  with `--keep {keep}`, or with `--keep {asked} --yes` to delete all that is older",
                 self.target.name
             );

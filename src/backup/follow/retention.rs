@@ -38,24 +38,24 @@ pub async fn settle(target: &BackupTarget, options: &FollowOptions) -> anyhow::R
     Ok(remembered)
 }
 
-/// The retention of a target that has stored none: `asked`, unless a history was evidently kept for longer.
+/// The retention of a target that has stored none: `asked`, or as long as its histories reach back.
 async fn evident(target: &BackupTarget, asked: Ttl) -> anyhow::Result<Ttl> {
     let mut longest_ms = 0;
     for history in target.histories().await? {
         longest_ms = longest_ms.max(kept_ms(&history.timeline().await?));
     }
-    // Upkeep lets a history grow to less than twice its retention.
-    if longest_ms <= 2 * asked.ms() {
+    if longest_ms <= asked.ms() {
         return Ok(asked);
     }
     let days = longest_ms.min(Ttl::MOST_MS).div_ceil(DAY_MS);
     Ok(format!("{days}d").parse()?)
 }
 
-/// For how long a history has kept a file that upkeep could have replaced. Its first file with marks stays at any age.
+/// How far a history reaches back. An idle bucket's first mark stays at any age, so that one counts for a day at most.
 fn kept_ms(timeline: &Timeline<'_>) -> u64 {
     let marked = timeline.files.iter().filter(|file| file.name.span().is_some());
-    let mut later = marked.skip(1).map(|file| file.name.followed_ms());
-    let Some(oldest_ms) = later.next() else { return 0 };
-    later.fold(timeline.end.followed_ms, u64::max).saturating_sub(oldest_ms)
+    let times = Vec::from_iter(marked.map(|file| file.name.followed_ms()));
+    let [first_ms, second_ms, ..] = times[..] else { return 0 };
+    let latest_ms = times.iter().copied().fold(timeline.end.followed_ms, u64::max);
+    latest_ms - first_ms.max(second_ms.saturating_sub(DAY_MS))
 }

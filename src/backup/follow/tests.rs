@@ -352,9 +352,9 @@ async fn the_target_remembers_the_longest_retention_until_all_buckets_get_a_shor
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_history_without_a_stored_retention_shows_a_much_longer_one() {
+async fn a_target_without_a_stored_retention_keeps_all_that_its_histories_have() {
     const DAY: u64 = 86_400;
-    for (days, kept_days, expected) in [(30, 90, "28d"), (30, 7, "7d"), (3, 90, "7d")] {
+    for (days, kept_days, expected) in [(30, 90, "29d"), (9, 30, "8d"), (3, 90, "7d")] {
         let target = target();
         let mut it = Recording::open(&target).await;
         for day in 1..=days {
@@ -366,4 +366,18 @@ async fn a_history_without_a_stored_retention_shows_a_much_longer_one() {
         }
         assert_eq!(settled(&target, "7d", false, &[]).await, expected, "{days} {kept_days}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_time_does_not_count_as_a_retention() {
+    const YEAR: u64 = 365 * 86_400;
+    let target = target();
+    let mut it = Recording::open(&target).await;
+    for year in 1..=2 {
+        advance(Duration::from_secs(YEAR)).await;
+        it.write("k", year);
+        it.mark(year * YEAR);
+        it.store().await;
+    }
+    assert_eq!(settled(&target, "7d", false, &[]).await, "7d");
 }

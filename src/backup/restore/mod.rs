@@ -1,5 +1,6 @@
 //! Restores a backup, or a moment of the history.
 
+mod aside;
 mod choice;
 mod jobs;
 mod keys;
@@ -13,11 +14,12 @@ mod source;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{bail, ensure};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use self::aside::Aside;
 pub use self::jobs::BucketJob;
 use self::keys::{EntrySender, KeyFilter};
 pub use self::outcome::{RestoreEnd, Restored, RestoredKeys};
@@ -35,7 +37,7 @@ use crate::target::BackupTarget;
 use crate::workspace::{BegunRestore, BucketProgress, RestoreStage, Workspace};
 use starling_admin::buckets::last_drop;
 use starling_admin::client::{Client, quoted_key};
-use starling_admin::errors::{NotUnique, Refused, Unanswered, in_one_line};
+use starling_admin::errors::{Refused, Unanswered, in_one_line};
 use starling_admin::node_clock::NodeClock;
 use starling_admin::note;
 use starling_admin::progress::{Meter, Work};
@@ -51,10 +53,6 @@ const AHEAD: usize = 200;
 
 /// How many keys of a bucket are named if they stay deleted, and if they have another value.
 const NAMED_KEYS: u64 = 20;
-
-/// The advice after a unique index has refused a key.
-const INDEXES_KEPT: &str = "This restore leaves the bucket's indexes alone, so it can't go on. Change the other key, \
-    drop the index with `starling index drop`, or restore the whole bucket with its properties";
 
 /// The source and the manner of a restore. The flags of `starling backup restore` describe the fields.
 #[derive(Clone, Debug)]
@@ -347,20 +345,29 @@ impl Restoring<'_> {
             properties::raise_revisions(client, destination, revision).await?;
         }
         let Some(indexes) = &job.properties.indexes else {
-            let written = self.write_keys(job, counts, workspace, bar).await;
-            return written.map_err(|error| match error.is::<NotUnique>() {
-                true => anyhow!("{}. {INDEXES_KEPT}", in_one_line(&error)),
-                false => error,
-            });
+            return self.write_keys(job, counts, workspace, bar).await;
         };
-        indexes.drop_unique(client, destination).await?;
+        let has_keys = self.holds_keys(destination, None).await?;
+        indexes.prepare(client, destination, has_keys).await?;
         if let Some(limits) = &job.properties.limits {
             limits.lift(client, destination).await?;
         }
-        let written = match job.properties.limits.as_ref().zip(self.options.only) {
+        let write = async |counts: &mut RestoredKeys| match job
+            .properties
+            .limits
+            .as_ref()
+            .zip(self.options.only)
+        {
             Some(shared) => self.write_share(job, shared, counts, workspace, bar).await,
             None => self.write_keys(job, counts, workspace, bar).await,
         };
+        let mut written = write(counts).await;
+        let is_unindexable =
+            written.as_ref().is_err_and(|it| Refused::has_caused(it, Code::WrongType));
+        if is_unindexable && !has_keys && indexes.postpone(client, destination).await? {
+            *counts = RestoredKeys::default();
+            written = write(counts).await;
+        }
         // A failed restore must not leave the bucket without limits, if a node still responds.
         let is_away = written.as_ref().is_err_and(|error| error.is::<Unanswered>());
         let limited = match &job.properties.limits {
@@ -426,10 +433,13 @@ impl Restoring<'_> {
             keeps_dates: self.keeps_dates,
             limits,
             replacing: self.replacing(destination, job.continues).await?,
+            sets_aside: true,
         };
         let last_drop = last_drop(client, destination).await?;
         workspace.advance(source, &BucketProgress::Restore { stage: job.stage, last_drop })?;
         let (mut read, so_far) = (0, &mut *counts);
+        let mut aside = Aside::default();
+        let refused_so_far = &mut aside;
         // The sender stops waiting when `allowing` is dropped with this closure.
         let written = writing.write_all(found, 0, move |mut batch| {
             allowing.send_modify(|bytes| *bytes += batch.memory_bytes);
@@ -445,12 +455,19 @@ impl Restoring<'_> {
             }
             read += batch.entries;
             so_far.add(&batch);
+            for (key, operation) in batch.set_aside {
+                refused_so_far.add(key, operation);
+            }
             bar.describe(format!("{destination}: {}", counted(read, "key", "keys")));
         });
         let (refused, written) =
             tokio::join!(self.source.send(self.options, workspace, filter, sender), written);
-        counts.refused = refused?;
-        written.map_err(|stopped| stopped.error)
+        counts.refused += refused?;
+        written.map_err(|stopped| stopped.error)?;
+        let written_last = aside.write(client, destination).await?;
+        counts.refused -= written_last;
+        counts.keys += written_last;
+        Ok(())
     }
 
     async fn replacing(&self, bucket: &Bucket, continues: bool) -> anyhow::Result<Replacing> {

@@ -43,7 +43,9 @@ impl RestoredKeys {
 
     pub(super) const fn add(&mut self, batch: &WrittenBatch) {
         let (deleted, differing) = (batch.deleted.len() as u64, batch.differing.len() as u64);
-        self.keys += batch.entries - batch.expired - batch.left_alone - batch.in_doubt;
+        let set_aside = batch.set_aside.len() as u64;
+        self.keys += batch.entries - batch.expired - batch.left_alone - batch.in_doubt - set_aside;
+        self.refused += set_aside;
         self.present += batch.left_alone - deleted - differing;
         self.differing += differing;
         self.expired += batch.expired;

@@ -96,7 +96,10 @@ pub async fn recover(
 
 impl Recovery {
     fn has_failed(&self) -> bool {
-        self.failure.is_some() || self.ends.iter().any(|end| !end.restored.failed.is_empty())
+        let is_incomplete = |end: &RestoreEnd| {
+            !end.restored.failed.is_empty() || end.restored.sum(|it| it.refused) > 0
+        };
+        self.failure.is_some() || self.ends.iter().any(is_incomplete)
     }
 }
 

@@ -39,7 +39,7 @@ pub(crate) struct RecoverBackupArgs {
     #[arg(long)]
     accept_loss: bool,
 
-    /// Go on although buckets have keys or other properties. Their values stay, the missing keys are added, and the saved properties are set
+    /// Go on although buckets have keys or other properties. Their values stay, and the missing keys are added, also deleted ones. Buckets that no earlier run has finished get the saved properties
     #[arg(long)]
     yes: bool,
 
@@ -102,7 +102,8 @@ fn check_unused(jobs: &[BucketJob], has_consent: bool) -> anyhow::Result<()> {
     let used = Vec::from_iter(used.map(|job| job.destination.as_str())).join(", ");
     ensure!(
         used.is_empty() || has_consent,
-        "there are keys in {used}. Stop the clients, and add --yes: these keys stay, and the others are restored"
+        "there are keys in {used}. Stop the clients, and add --yes: these keys stay, and the others are restored, also \
+         those that were deleted since an earlier recovery"
     );
     for job in jobs.iter().filter(|job| job.replaces()) {
         let bucket = &job.destination;

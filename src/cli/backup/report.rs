@@ -109,7 +109,7 @@ fn check(args: &RestoreOptions, end: &RestoreEnd) -> anyhow::Result<()> {
         "the restore is incomplete: {} failed, as said above. Remove the cause, and restore the {origin} again, with --yes{shares}",
         names.join(", ")
     );
-    ensure!(refused == 0, "the cluster can't take {refused} of the keys; they are named above");
+    ensure!(refused == 0, "the cluster can't take {refused} of the keys, as said above");
     check_doubt(restored.sum(|it| it.in_doubt))?;
     if let Some(share) = args.only {
         tell!(

@@ -18,7 +18,7 @@ use starling_api::verdict::Severity;
 use starling_types::{NodeId, Ttl};
 
 /// Waits until a node is ready, all others see it, its replicas are equal to theirs, and it can stop without costing
-/// a quorum. Run it before and after each restart.
+/// a quorum or leaving one to a sick node. Run it before and after each restart.
 #[derive(Args, Debug)]
 pub(crate) struct WaitArgs {
     /// The node to wait for [default: all nodes, and the end of a running transition]

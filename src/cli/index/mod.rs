@@ -20,6 +20,7 @@ use starling_admin::pages::Pages;
 use starling_admin::words::shown;
 use starling_api::buckets::BucketView;
 use starling_api::indexes::{IndexState, IndexView};
+use starling_types::printable::escape_line;
 use starling_types::{Bucket, IndexName};
 
 #[derive(Debug, Subcommand)]
@@ -27,7 +28,8 @@ pub(super) enum IndexCommand {
     /// Declare an index, wait until it is built, and count the values that have a term
     ///
     /// The build goes on if this command is interrupted. Run it again to wait again. An index of this name is
-    /// replaced if its fields, --unique or --prefix differ. If a unique index finds duplicates, the command names two keys, and exits with 1.
+    /// replaced if its fields, --unique or --prefix differ. A unique index serves until its successor is ready. If a build finds
+    /// duplicates, the command names two keys and exits with 1, and an earlier unique index stays.
     Create(CreateArgs),
     /// Remove an index. The values stay
     Drop(NamedIndexArgs),
@@ -90,7 +92,7 @@ async fn create(CreateArgs { index, fields, unique, prefix }: CreateArgs) -> any
     let declaration = IndexView { fields, unique, prefix };
     index.ask_about_uniqueness(&before, Some(&declaration)).await?;
     let declared = index.patch(&client, patch_of(old, &declaration)).await?;
-    if let Some(old) = old.filter(|old| **old != declaration) {
+    if let Some(old) = before.former_indexes.get(name).or(old).filter(|old| **old != declaration) {
         tell!("starling: this replaces the index {}", describe(name.as_str(), old));
     }
     let properties = match builds::wait(&client, bucket, name, &declaration).await? {
@@ -155,8 +157,12 @@ async fn drop_index(index: &NamedIndexArgs) -> anyhow::Result<()> {
 async fn list(args: &IndexedBucketArgs) -> anyhow::Result<()> {
     let client = args.node.client()?;
     let properties = client.get_json(&args.path()).await?;
-    if read::<BucketView<String>>(&properties)?.indexes.is_empty() {
+    let BucketView::<String> { indexes, hint, .. } = read(&properties)?;
+    if indexes.is_empty() {
         INDEXES.require(&client).await?;
+    }
+    if let Some(hint) = hint {
+        tell!("starling: {}", escape_line(&hint));
     }
     output::show(&properties, args.json, |view| {
         render(view).unwrap_or_else(|| format!("bucket {} has no indexes\n", args.bucket))
@@ -177,12 +183,13 @@ impl NamedIndexArgs {
         new: Option<&IndexView>,
     ) -> anyhow::Result<()> {
         let name = &self.name;
-        let Some(old) = bucket.indexes.get(name).filter(|old| old.unique) else { return Ok(()) };
         let has_failed = bucket.index_states.get(name) == Some(&IndexState::Failed);
+        let declared = bucket.indexes.get(name).filter(|old| old.unique && !has_failed);
+        let Some(old) = bucket.former_indexes.get(name).or(declared) else { return Ok(()) };
         let stays_unique = new.is_some_and(|new| {
             new.unique && new.fields == old.fields && old.prefix.starts_with(&new.prefix)
         });
-        if self.consent.yes || has_failed || stays_unique {
+        if self.consent.yes || stays_unique {
             return Ok(());
         }
         let verb = if new.is_some() { "replace" } else { "drop" };
@@ -207,11 +214,16 @@ impl NamedIndexArgs {
 
 /// A table of the bucket's indexes; `None` if it has none.
 pub(crate) fn render(bucket: &BucketView<String>) -> Option<String> {
-    let has_prefixes = bucket.indexes.values().any(|index| !index.prefix.is_empty());
+    let declared = bucket.indexes.iter().map(|(name, index)| {
+        (name, index, bucket.index_states.get(name).map_or("unknown".into(), ToString::to_string))
+    });
+    let former = bucket.former_indexes.iter().map(|(name, index)| (name, index, "former".into()));
+    let mut rows: Vec<(&IndexName, &IndexView, String)> = former.chain(declared).collect();
+    rows.sort_by_key(|(name, ..)| *name);
+    let has_prefixes = rows.iter().any(|(_, index, _)| !index.prefix.is_empty());
     let titles = ["INDEX", "FIELDS", "UNIQUE", "STATE", if has_prefixes { "PREFIX" } else { "" }];
     let mut table = Table::new(titles.map(|it| (it, Align::Left)));
-    for (name, IndexView { fields, unique, prefix }) in &bucket.indexes {
-        let state = bucket.index_states.get(name).map_or("unknown".into(), ToString::to_string);
+    for (name, IndexView { fields, unique, prefix }, state) in rows {
         let prefix = shown(prefix.as_bytes()).to_string();
         let cells = [name.to_string(), fields.join(" "), unique.to_string(), state, prefix];
         table.push(cells.map(Into::into));

@@ -53,6 +53,10 @@ impl ExpectedDigests {
     /// # Errors
     /// `invalid-request` if a digest is malformed.
     pub fn add(&mut self, fields: &HeaderMap) -> Result<(), Failure> {
+        if !fields.keys().any(|name| [&CONTENT_MD5, &CONTENT_DIGEST, &REPR_DIGEST].contains(&name))
+        {
+            return Ok(());
+        }
         for line in fields.get_all(&CONTENT_MD5) {
             let expected = line.to_str().ok().and_then(parse_md5).ok_or_else(|| {
                 Failure::new(

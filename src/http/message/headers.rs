@@ -1,7 +1,7 @@
 //! The names of the API's own headers. Header names are case-insensitive; these are lower-case, as
 //! they are compared and written.
 
-use http::HeaderName;
+use http::{HeaderMap, HeaderName};
 
 /// The prefix of all of the API's own headers.
 pub const PREFIX: &str = "starling-";
@@ -40,3 +40,9 @@ pub static STALE: HeaderName = HeaderName::from_static("starling-stale");
 pub static SIBLINGS: HeaderName = HeaderName::from_static("starling-siblings");
 /// The public name of a version.
 pub static VERSION: HeaderName = HeaderName::from_static("starling-version");
+
+/// Whether a request has a header that `http` has no constant for. Comparing a request's few names is quicker than hashing
+/// such a name.
+pub fn has(headers: &HeaderMap, name: &HeaderName) -> bool {
+    headers.keys().any(|sent| sent == name)
+}

@@ -95,7 +95,6 @@ impl Origins {
 
     /// Adds the CORS headers if the request's origin is allowed. Call this last, because it lists the response's other
     /// headers.
-    #[doc(hidden)]
     pub fn mark(&self, request: &HeaderMap, answer: &mut HeaderMap) {
         if self.allowed.is_empty() {
             return;
@@ -114,7 +113,6 @@ impl Origins {
     /// If the headers are cut off before any `Origin`, every origin may read the response. That is safe, because the
     /// response only gives the reason for the rejection. A web client needs that reason to know that nothing was
     /// written.
-    #[doc(hidden)]
     pub fn mark_unread(&self, came: &[u8], answer: &mut HeaderMap) {
         match unread::header(came, &ORIGIN) {
             Ok(origin) => {

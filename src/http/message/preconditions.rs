@@ -63,13 +63,54 @@ pub type Both<'a> = (Option<Tags<'a>>, Option<Tags<'a>>);
 /// The conditions of a write.
 ///
 /// # Errors
-/// `invalid-request` for a malformed list of entity tags.
+/// `invalid-request` for a malformed list of entity tags, and for a date that can't be applied. RFC 9110 would ignore
+/// that date, and the write would replace a newer value.
 pub fn of_write(headers: &HeaderMap) -> Result<Vec<Condition>, Failure> {
-    Ok(for_write(&of_read(headers)?))
+    if headers.contains_key(IF_MODIFIED_SINCE) {
+        let detail =
+            "If-Modified-Since is for reads; a write takes If-Unmodified-Since or If-Match";
+        return Err(Failure::new(Code::InvalidRequest, detail));
+    }
+    if headers.contains_key(IF_UNMODIFIED_SINCE)
+        && !names_version(headers)
+        && unmodified_since(headers).is_none()
+    {
+        let detail = "If-Unmodified-Since is one HTTP date, such as Sun, 06 Nov 1994 08:49:37 GMT; send the key's \
+                      Last-Modified, or its ETag as If-Match";
+        return Err(Failure::new(Code::InvalidRequest, detail));
+    }
+    for_write(&of_read(headers)?)
+}
+
+/// Refuses the conditions in the headers of a write that is not for one key.
+///
+/// # Errors
+/// `invalid-request`.
+pub fn refuse(headers: &HeaderMap) -> Result<(), Failure> {
+    let names = [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, IF_MODIFIED_SINCE];
+    let Some(name) = names.iter().find(|name| headers.contains_key(*name)) else { return Ok(()) };
+    let detail = format!(
+        "only a request for one key takes the header {name}; in a batch, conditions belong to the operations"
+    );
+    Err(Failure::new(Code::InvalidRequest, detail))
+}
+
+/// Whether `If-Match` has entity tags. They are more exact than a date, and take its place (RFC 9110, section 13.1.4).
+fn names_version(headers: &HeaderMap) -> bool {
+    matches!(read(headers, IF_MATCH), Ok(Some(Tags::These(_))))
 }
 
 /// Converts the tags to the conditions of a write.
-pub fn for_write((if_match, if_none_match): &Both<'_>) -> Vec<Condition> {
+///
+/// # Errors
+/// `invalid-request` for an `If-None-Match` that would always hold.
+pub fn for_write((if_match, if_none_match): &Both<'_>) -> Result<Vec<Condition>, Failure> {
+    if matches!(if_none_match, Some(Tags::These(tags)) if tags.iter().all(|tag| tag.set().is_none()))
+    {
+        let detail = "If-None-Match has no ETag that Starling has issued, so it would always hold. To write only a new key, \
+                      send * without quotes";
+        return Err(Failure::new(Code::InvalidRequest, detail));
+    }
     let if_match = if_match.as_ref().map(|tags| match tags {
         Tags::Anything => Condition::SomethingLive,
         Tags::These(tags) => {
@@ -81,13 +122,13 @@ pub fn for_write((if_match, if_none_match): &Both<'_>) -> Vec<Condition> {
         Tags::Anything => Condition::NothingLive,
         Tags::These(tags) => Condition::SetIsNoneOf(tags.iter().filter_map(Tag::set).collect()),
     });
-    if_match.into_iter().chain(if_none_match).collect()
+    Ok(if_match.into_iter().chain(if_none_match).collect())
 }
 
-/// The date of `If-Unmodified-Since`, in seconds since 1970. `None` if the header must be ignored, because `If-Match`
-/// is present or the date is invalid (RFC 9110, section 13.1.4).
+/// The date of `If-Unmodified-Since`, in seconds since 1970. `None` if the date is invalid, or if `If-Match` has
+/// entity tags.
 pub fn unmodified_since(headers: &HeaderMap) -> Option<u64> {
-    parse_date(only_line(headers, IF_UNMODIFIED_SINCE)?).filter(|_| !headers.contains_key(IF_MATCH))
+    parse_date(only_line(headers, IF_UNMODIFIED_SINCE)?).filter(|_| !names_version(headers))
 }
 
 /// The same for `If-Modified-Since`, which `If-None-Match` overrides (RFC 9110, section 13.1.3).
@@ -139,7 +180,8 @@ pub fn explain(failure: Failure, headers: &HeaderMap) -> Failure {
     if failure.code() != Code::PreconditionFailed {
         return failure;
     }
-    if unmodified_since(headers).is_some() && !headers.contains_key(IF_NONE_MATCH) {
+    let has_tags = headers.contains_key(IF_MATCH) || headers.contains_key(IF_NONE_MATCH);
+    if unmodified_since(headers).is_some() && !has_tags {
         return failure.with_detail(
             "the key was changed after the date in If-Unmodified-Since, perhaps within the same second, or has \
              siblings; read it and decide again. If-Match with its ETag is exact",
@@ -275,7 +317,7 @@ mod tests {
                 headers.append(IF_UNMODIFIED_SINCE, HeaderValue::from_static(line));
             }
             if with_tag {
-                headers.insert(IF_MATCH, HeaderValue::from_static("*"));
+                headers.insert(IF_MATCH, HeaderValue::from_static("\"a\""));
             }
             unmodified_since(&headers)
         };

@@ -2,8 +2,8 @@
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, LazyLock};
 
 use axum::Router;
 use axum::extract::Request;
@@ -131,7 +131,8 @@ impl App {
     /// The client's request id if it is usable, otherwise a new one.
     fn request_id(&self, headers: &HeaderMap) -> RequestId {
         let names = [&headers::REQUEST_ID, &headers::X_REQUEST_ID];
-        let texts = names.into_iter().filter_map(|name| headers.get(name)?.to_str().ok());
+        let sent = names.into_iter().filter(|name| headers::has(headers, name));
+        let texts = sent.filter_map(|name| headers.get(name)?.to_str().ok());
         let mut usable = texts.filter_map(|text| RequestId::parse(text).ok());
         usable.next().unwrap_or_else(|| self.service.new_request_id())
     }
@@ -181,9 +182,12 @@ impl App {
         self.authorize(call, shown, route.need(&head.method).expect("it has a handler"))?;
         let is_key_write =
             matches!(route.kind, RouteKind::Keys | RouteKind::Batch) && !head.method.is_safe();
-        if !is_key_write && head.headers.contains_key(&IDEMPOTENCY_KEY) {
+        if !is_key_write && headers::has(&head.headers, &IDEMPOTENCY_KEY) {
             let detail = "Idempotency-Key is for writes of keys; leave it out here";
             return Err(Failure::new(Code::InvalidRequest, detail));
+        }
+        if call.is_write() && route.kind != RouteKind::Keys {
+            preconditions::refuse(&head.headers)?;
         }
         self.limiter.admit_request(call, route.kind)?;
         let permit = self.admit(route.kind)?;
@@ -214,7 +218,7 @@ impl App {
         } else {
             headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
         }
-        if call.head.headers.contains_key(&IDEMPOTENCY_KEY) {
+        if headers::has(&call.head.headers, &IDEMPOTENCY_KEY) {
             headers.entry(&headers::REPLAYED).or_insert(HeaderValue::from_static("false"));
         }
         headers.insert(headers::REQUEST_ID.clone(), answer::text(call.request_id.as_str()));
@@ -300,11 +304,14 @@ fn check_transfer_coding(headers: &HeaderMap) -> Result<(), Failure> {
 
 /// Whether `host` has only the characters of `uri-host [":" port]`. An empty host is valid.
 pub(crate) fn is_host(host: &[u8]) -> bool {
-    let is_plain = |b: &u8| {
-        b.is_ascii_alphanumeric()
-            || matches!(b, b'$'..=b'.' | b'!' | b':' | b';' | b'=' | b'[' | b']' | b'_' | b'~')
-    };
-    host.iter().all(is_plain)
+    static IS_PLAIN: LazyLock<[bool; 256]> = LazyLock::new(|| {
+        std::array::from_fn(|byte| {
+            let byte = byte as u8;
+            byte.is_ascii_alphanumeric() || b"!$%&'()*+,-.:;=[]_~".contains(&byte)
+        })
+    });
+    let is_plain = &*IS_PLAIN;
+    host.iter().all(|byte| is_plain[usize::from(*byte)])
 }
 
 /// Marks a request whose target had a fragment, which hyper has removed.

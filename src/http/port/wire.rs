@@ -35,9 +35,8 @@ use crate::request::tenants::TransferMeter;
 use starling_node::memory::Room;
 use starling_tls::Newcomer;
 
-/// Finds the end of a header block. Built only once, because it is used for every response.
-static HEAD_END: LazyLock<memmem::Finder<'static>> =
-    LazyLock::new(|| memmem::Finder::new("\r\n\r\n"));
+/// Finds the middle of the `\r\n\r\n` that ends a header block. A search for all four bytes would stop at every line.
+static HEAD_END: LazyLock<memmem::Finder<'static>> = LazyLock::new(|| memmem::Finder::new("\n\r"));
 
 /// The maximum number of bytes buffered while watching for a disconnect during a long poll.
 const MAX_AHEAD_BYTES: usize = 16 << 10;
@@ -256,7 +255,7 @@ impl<S: Stream> Wire<S> {
         let mut state = self.exchanges.state.lock();
         if let Some(body) = state.announced.pop_front() {
             return Some(match HEAD_END.find(bytes) {
-                Some(at) => Outgoing::new(at as u64 + 4, body),
+                Some(at) => Outgoing::new(at as u64 + 3, body),
                 None => Outgoing::new(0, Extent::Connection),
             });
         }

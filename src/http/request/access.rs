@@ -37,7 +37,6 @@ pub enum Need {
 
 impl Need {
     /// Whether the call needs `admin`. The callers of such calls are identified for the log.
-    #[doc(hidden)]
     pub fn is_noted(self) -> bool {
         matches!(self, Self::Right(Right::Admin) | Self::AdminAlways)
     }
@@ -45,7 +44,6 @@ impl Need {
 
 impl App {
     /// Rejects an unauthorized request. With `auth = "warn"`, it only logs one without a token or without a right.
-    #[doc(hidden)]
     pub fn authorize(&self, call: &mut Call<'_>, shown: &Shown, need: Need) -> Result<(), Failure> {
         if need == Need::Nothing {
             return Ok(());
@@ -132,7 +130,6 @@ fn identify(
 
 /// The credentials of a long-running read: a streamed key listing or a change feed request. They are checked again for
 /// each part of the response, because the token may be revoked meanwhile.
-#[doc(hidden)]
 pub struct Reader {
     service: Arc<dyn Service>,
     authorization: Option<HeaderValue>,
@@ -147,7 +144,6 @@ pub struct Reader {
 
 impl Reader {
     /// Captures the caller's credentials; `None` if anybody may read.
-    #[doc(hidden)]
     pub fn of(app: &App, call: &Call<'_>, bucket: &Bucket) -> Option<Self> {
         let Parts { headers, extensions, .. } = call.head;
         let reader = || Self {
@@ -163,7 +159,6 @@ impl Reader {
     }
 
     /// Refuses a reader that may no longer read.
-    #[doc(hidden)]
     pub fn check(&self) -> Result<(), Failure> {
         self.caller().map(drop)
     }
@@ -180,7 +175,6 @@ impl Reader {
 
 impl App {
     /// Refuses an operation of a batch that its caller may not do.
-    #[doc(hidden)]
     pub fn authorize_operation(
         &self,
         call: &Call<'_>,
@@ -237,7 +231,6 @@ impl App {
 }
 
 /// The token in an `Authorization` header.
-#[doc(hidden)]
 pub fn bearer(value: &HeaderValue) -> Option<BearerToken> {
     let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| BearerToken::parse(token.trim()))?
@@ -368,7 +361,6 @@ fn agent(headers: &HeaderMap) -> Option<&HeaderValue> {
 
 /// Logs denied requests, with a rate limit so that they can't fill the disk.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Strangers(LineLimit);
 
 impl Strangers {

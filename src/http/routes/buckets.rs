@@ -9,7 +9,7 @@ use tokio::task::coop::consume_budget;
 
 use super::{aside, hints};
 use crate::message::answer::{self, Answer};
-use crate::message::error::Failure;
+use crate::message::error::{Code, Failure};
 use crate::message::{query, target};
 use crate::request::app::{App, Call};
 use crate::request::body::RequestBody;
@@ -17,7 +17,7 @@ use crate::request::{audit, json};
 use starling_api::buckets::{
     BucketChange, BucketContents, BucketPatch, BucketView, BucketsView, GrantView, ListedBucket,
 };
-use starling_types::{AuthMode, Bucket};
+use starling_types::{AuthMode, Bucket, Right};
 
 /// A list of up to this many buckets is made faster than another thread could start on it.
 const LISTED_IN_PLACE: usize = 200;
@@ -78,6 +78,13 @@ fn may_count(call: &Call<'_>, bucket: &Bucket) -> bool {
         || grant.is_some_and(|it| it.is_for(bucket) && it.tenancy().prefix.is_none())
 }
 
+/// Whether the caller may learn the name of any key in a bucket.
+fn may_see_keys(call: &Call<'_>, bucket: &Bucket) -> bool {
+    let grant = call.caller.as_ref().map(|caller| &caller.entry.grant);
+    let may_read = grant.is_some_and(|it| it.has(Right::Read) || it.has(Right::Admin));
+    may_count(call, bucket) && (may_read || call.auth != AuthMode::Enforce)
+}
+
 /// `GET /v1/buckets/{bucket}`; a bucket without properties of its own has the defaults.
 ///
 /// # Errors
@@ -91,6 +98,9 @@ pub async fn show(app: &App, call: &Call<'_>, name: &str) -> Result<Answer, Fail
         true => view.group = app.service.exact_group(&bucket).await,
         false => view.used_bytes = None,
     }
+    if may_see_keys(call, &bucket) {
+        view.hint = view.index_failures.values().cloned().reduce(|all, next| all + ". " + &next);
+    }
     Ok(answer::json(&view))
 }
 
@@ -99,7 +109,7 @@ pub async fn show(app: &App, call: &Call<'_>, name: &str) -> Result<Answer, Fail
 ///
 /// # Errors
 /// `invalid-bucket`, `unsupported-media-type`, `value-too-large`, `invalid-request`,
-/// `invalid-parameter`, `transition-running`.
+/// `invalid-parameter`, `transition-running`, `index-failed`.
 pub async fn change(
     app: &App,
     call: &mut Call<'_>,
@@ -123,6 +133,7 @@ pub async fn change(
         }
         change => app.service.change_bucket(bucket.clone(), change).await?,
     };
+    refuse_failed(&view, &declared)?;
     view.hint = hints::of_change(app, call, (&bucket, &view), &declared, old_ttl).await;
     Ok(changed((view, goes_on)))
 }
@@ -147,8 +158,21 @@ pub async fn patch(
         true => app.service.set_up_bucket(bucket.clone(), patch, false).await?,
         false => app.service.patch_bucket(bucket.clone(), patch).await?,
     };
+    refuse_failed(&view, &declared)?;
     view.hint = hints::of_change(app, call, (&bucket, &view), &declared, old_ttl).await;
     Ok(changed((view, goes_on)))
+}
+
+/// Fails a change if the build of an index that it has declared has found duplicates.
+fn refuse_failed(view: &BucketView, declared: &[String]) -> Result<(), Failure> {
+    let mut failures = view.index_failures.iter();
+    match failures.find(|(name, _)| declared.iter().any(|it| it == name.as_str())) {
+        Some((_, why)) => {
+            let detail = format!("{why}. Any other change of this request was made");
+            Err(Failure::new(Code::IndexFailed, detail))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Describes a change for the log.

@@ -35,6 +35,7 @@ import { credentials } from "./token.mjs";
  * @property {string | null} software
  * @property {string | null} since
  * @property {boolean} may_stop
+ * @property {string | null} stop_waits_while
  * @property {boolean | null} [tls]
  * @property {Status | null} status
  */

@@ -139,7 +139,8 @@ export function propertyTags(name) {
     ...Object.entries(bucket.indexes ?? {}).map(([index, { unique, prefix }]) => {
       const state = bucket.index_states?.[index] ?? "ready";
       const keys = prefix ? ` of ${prefix}…` : "";
-      return `${unique ? "unique " : ""}index ${index}${keys}${state === "ready" ? "" : ` (${state})`}`;
+      const former = bucket.former_indexes?.[index] ? "; the former one serves" : "";
+      return `${unique ? "unique " : ""}index ${index}${keys}${state === "ready" ? "" : ` (${state}${former})`}`;
     }),
     bucket.changes && (typeof followers === "number" ? `changes: ${count(followers, "follower")}` : "changes"),
     bucket.ttl && `ttl ${bucket.ttl}`,

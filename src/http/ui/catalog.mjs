@@ -13,6 +13,7 @@ import { ask, describe } from "./api.mjs";
  * @property {string} [group_by]
  * @property {Record<string, Index>} [indexes]
  * @property {Record<string, string>} [index_states]
+ * @property {Record<string, Index>} [former_indexes]
  * @property {Record<string, number>} [limits]
  * @property {number} [used_bytes]
  * @property {string[]} [sites]

@@ -91,7 +91,7 @@ function whichMayStop(nodes) {
   const members = nodes.filter((node) => node.role === "member" && node.state !== "down");
   const able = members.filter((node) => node.may_stop);
   if (members.length < 2) return "";
-  if (able.length === 0) return "Stop none of them now: requests would be refused.";
+  if (able.length === 0) return "Stop none of them now: requests could fail.";
   if (able.length === members.length) return "Any one of them may stop now: the others go on.";
   if (able.length > 4) return `${number(able.length)} of ${number(members.length)} may stop now: see the last column.`;
   return `Only ${list(able.map((node) => node.id))} may stop now.`;
@@ -143,9 +143,9 @@ function disk({ state, status }) {
 }
 
 /** @param {ClusterNode} node */
-function mayStop({ id, state, role, may_stop: may }) {
+function mayStop({ id, state, role, may_stop: may, stop_waits_while: cause }) {
   if (state === "down" || role !== "member") return ["–"];
   if (may) return ["yes"];
   const refused = refusedWithout(id);
-  return [make("b", {}, "no"), small(refused > 0 && `${count(refused, "partition")} would refuse`)];
+  return [make("b", {}, "no"), small(refused > 0 ? `${count(refused, "partition")} would refuse` : cause)];
 }

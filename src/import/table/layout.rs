@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 
+use super::last_cells::LastCells;
 use super::typed::{ColumnTypes, TableKind, TypedColumns};
 use super::{Header, Row, Rows, footer, short, trim};
 use crate::keying::Keying;
@@ -50,12 +51,21 @@ impl Layout {
             bail!("the column {name:?} has spaces around its name; {CHOOSE_SPACES}");
         }
         let mut all_rows = 0_usize;
-        let mut rows = header.below(rows).inspect(|_| all_rows += 1);
+        let mut last_cells = LastCells::default();
+        let mut rows = header.below(rows).inspect(|row| {
+            all_rows += 1;
+            if let Ok(row) = row {
+                last_cells.add(row);
+            }
+        });
         match about.footer_rows {
             None => footer::refuse(&header, rows)?,
             Some(_) => rows.try_for_each(|row| row.map(drop))?,
         }
         let footer_rows = about.footer_rows.unwrap_or_default();
+        if footer_rows == 0 && !about.is_partial {
+            last_cells.refuse_cut(names.len())?;
+        }
         let data_rows = all_rows.checked_sub(footer_rows).ok_or_else(|| {
             let rows = counted(all_rows as u64, "row", "rows");
             WrongUsage(format!("--skip-footer is {footer_rows}, but the table has only {rows}"))

@@ -3,6 +3,7 @@
 pub(super) mod backslashes;
 mod exported;
 mod footer;
+mod last_cells;
 pub(super) mod layout;
 pub(super) mod numbers;
 mod records;

@@ -5,7 +5,7 @@ mod merged;
 mod number_format;
 mod results;
 
-use std::io::{Cursor, Read};
+use std::io::{Cursor, Read, read_to_string};
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail};
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use calamine::{
     Data, ExcelDateTime, Range, Reader, SheetVisible, Sheets, open_workbook_auto_from_rs,
 };
+use zip::ZipArchive;
 
 use super::layout::Layout;
 use super::typed::TableKind;
@@ -57,9 +58,10 @@ impl Sheet {
             })?;
         let ChosenSheet { name, mut cells, header, note } = choose(&mut workbook, about)?;
         let merged = merged::below(&mut workbook, &name, line_of(header.row.place))?;
-        merged::fill(Arc::make_mut(&mut cells), &merged);
+        merged::fill(Arc::make_mut(&mut cells), &merged::first_columns(&merged));
         let mut layout = Layout::of(header, rows(&cells), about)?;
         let data = data_rows(&layout, &cells)?;
+        merged::refuse_headings(&merged, &data, &cells)?;
         if let Sheets::Xlsx(workbook) = &mut workbook {
             let formulas =
                 workbook.worksheet_formula(&name).context("the formulas can't be read")?;
@@ -70,11 +72,11 @@ impl Sheet {
             for (position, code) in codes {
                 Arc::make_mut(&mut cells).set_value(position, Data::String(code));
             }
-            // Only the first row of a merged cell may have its format.
-            merged::fill(Arc::make_mut(&mut cells), &merged);
         } else if !types.has_plain_numbers {
             formatted::refuse_possible_codes(formatted::numbers(&cells, &data, &layout))?;
+            merged::refuse_unreported(&bytes)?;
         }
+        merged::fill(Arc::make_mut(&mut cells), &merged);
         layout.set_types(types, TableKind::Workbook, rows(&cells))?;
         let notes = note.into_iter().chain(layout.notes()).collect();
         Ok(Self { cells, layout: Arc::new(layout), notes })
@@ -121,6 +123,13 @@ fn choose(workbook: &mut Sheets<Cursor<Bytes>>, about: &About<'_>) -> anyhow::Re
 /// The sorted numbers of the rows with data, from 0.
 fn data_rows(layout: &Layout, cells: &Arc<Range<Data>>) -> anyhow::Result<Vec<u32>> {
     layout.data(rows(cells)).map(|row| Ok(u32::try_from(line_of(row?.place) - 1)?)).collect()
+}
+
+/// Whether a file within a zipped workbook has a text. This finds facts that `calamine` does not report.
+fn part_contains(workbook: &[u8], part: &str, text: &str) -> bool {
+    let read =
+        || read_to_string(ZipArchive::new(Cursor::new(workbook)).ok()?.by_name(part).ok()?).ok();
+    read().is_some_and(|xml| xml.contains(text))
 }
 
 /// The sheets to look at.

@@ -91,8 +91,10 @@ fn only(result: Value) -> (StatusCode, Value) {
 
 #[tokio::test]
 async fn a_failed_condition_after_an_unknown_outcome_is_certain_only_in_an_exact_bucket() {
-    let certain =
-        Conflicts { left_alone: vec![starling_types::Key::new("a").unwrap()], in_doubt: 0 };
+    let certain = Conflicts {
+        left_alone: vec![starling_types::Key::new("a").unwrap()],
+        ..Conflicts::default()
+    };
     let nodes: [Respond; 3] = [
         // The operation times out.
         |number, _| only(failed(if number == 0 { 504 } else { 412 })),
@@ -109,7 +111,7 @@ async fn a_failed_condition_after_an_unknown_outcome_is_certain_only_in_an_exact
     ];
     for answer in nodes {
         let conflicts = create(node(answer).await.0, false).await.expect("it goes on");
-        assert_eq!(conflicts, Conflicts { left_alone: Vec::new(), in_doubt: 1 });
+        assert_eq!(conflicts, Conflicts { in_doubt: 1, ..Conflicts::default() });
         assert_eq!(create(node(answer).await.0, true).await.expect("it goes on"), certain);
     }
     let (client, _) = node(|_, _| only(failed(412))).await;

@@ -7,10 +7,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
+use super::views::views_of;
 use crate::buckets::Buckets;
 use crate::layout::{Layout, Peer};
 use crate::operation::{
     FindError, FoundPage, IndexQuery, List, ListAnswer, OperationError, ReadFreshness,
+    why_unchanged,
 };
 use crate::view::BucketView;
 use starling_api::indexes::IndexState;
@@ -40,32 +42,50 @@ impl ClusterBuilds {
         self.reports.get(bucket).into_iter().flatten()
     }
 
-    pub fn state_of(&self, bucket: &Bucket, index: &DeclaredIndex) -> IndexState {
+    /// `None` while that is not known.
+    fn build_of(&self, bucket: &Bucket, index: &DeclaredIndex) -> Option<BuildState> {
         let features = &self.layout.state.features;
         let is_exact = features.exact(bucket).is_some();
         let states = self.reports_of(bucket).filter_map(|report| report.state_of(index.id));
         let unreported =
             (!is_exact && features.level() >= MANY_BUCKETS_SINCE).then_some(BuildState::Built);
         let state = BuildState::of_nodes(states, is_exact).or(unreported);
-        let state = state.filter(|_| is_exact || !self.lacks_a_node);
-        state.as_ref().map_or(IndexState::Building, IndexState::from)
+        state.filter(|_| is_exact || !self.lacks_a_node)
     }
 
+    pub fn has_failed(&self, bucket: &Bucket, index: &DeclaredIndex) -> bool {
+        matches!(self.build_of(bucket, index), Some(BuildState::Failed(..)))
+    }
+
+    /// An index is not ready while its former index still serves.
     pub fn fill_in(&self, bucket: &Bucket, view: &mut BucketView) {
-        let declared = self.layout.state.features.indexes(bucket);
+        let features = &self.layout.state.features;
+        view.former_indexes = views_of(features.former_indexes(bucket));
         for name in view.indexes.keys() {
-            let index = declared.iter().find(|index| index.name == *name);
-            let state = index.map_or(IndexState::Building, |index| self.state_of(bucket, index));
+            let index = features.indexes(bucket).iter().find(|index| index.name == *name);
+            let has_former = view.former_indexes.contains_key(name);
+            let state = match index.and_then(|index| self.build_of(bucket, index)) {
+                Some(BuildState::Built) if !has_former => IndexState::Ready,
+                Some(BuildState::Failed(one, other)) => {
+                    let why = match has_former {
+                        true => why_unchanged(name, &one, &other),
+                        false => FindError::Failed(name.clone(), one, other).to_string(),
+                    };
+                    view.index_failures.insert(name.clone(), why);
+                    IndexState::Failed
+                }
+                _ => IndexState::Building,
+            };
             view.index_states.insert(name.clone(), state);
         }
     }
 
     /// Whether a member of an exact bucket still has an index that was dropped. That index may still refuse writes.
     pub fn has_dropped_index(&self, bucket: &Bucket) -> bool {
-        let declared = self.layout.state.features.indexes(bucket);
+        let declared = self.layout.state.features.kept_indexes(bucket);
         self.reports_of(bucket)
             .flat_map(|report| &report.indexes)
-            .any(|(id, _)| declared.iter().all(|it| it.id != *id))
+            .any(|(id, _)| declared.clone().all(|it| it.id != *id))
     }
 }
 
@@ -97,13 +117,17 @@ impl Buckets {
         list: &List,
         query: &IndexQuery,
     ) -> Result<ListAnswer, FindError> {
-        let (state, bucket, order) = (&layout.state, &list.selection.bucket, list.selection.order);
-        if state.features.level() < INDEXES_SINCE {
+        let state = &layout.state;
+        let features = &state.features;
+        let bucket = &list.selection.bucket;
+        if features.level() < INDEXES_SINCE {
             return Err(OperationError::LevelTooLow("a bucket can have indexes".into()).into());
         }
-        let index = state.features.indexes(bucket).iter().find(|index| index.name == query.index);
+        // A former index comes first, so it serves until it is removed.
+        let index = features.kept_indexes(bucket).find(|index| index.name == query.index);
         let index =
             index.ok_or_else(|| FindError::NoSuchIndex(bucket.clone(), query.index.clone()))?;
+        let order = list.selection.order;
         let positions = query.range_in(&index.definition).map_err(FindError::Unfit)?.clone();
         let mut range = IndexRange {
             id: index.id,

@@ -3,11 +3,13 @@
 //! - `properties` changes a bucket, and `views` shows it.
 //! - `kind` changes the properties that need an empty bucket, and `exact_founding` founds the Raft group of an exact one.
 //! - `used_names` lets `kind` do without nodes that are down.
-//! - `indexes` runs queries and reports builds, and `quotas` adds up sizes.
+//! - `indexes` runs queries and reports builds, and `former_indexes` removes those that were replaced.
+//! - `quotas` adds up sizes.
 //! - `drops` removes a bucket from all nodes.
 
 mod drops;
 mod exact_founding;
+mod former_indexes;
 mod indexes;
 mod kind;
 mod properties;
@@ -20,6 +22,7 @@ use std::sync::Arc;
 use self::drops::BucketDrops;
 pub use self::drops::REMOVAL_TASK;
 use self::exact_founding::GroupFounder;
+pub use self::former_indexes::FormerIndexRounds;
 use self::kind::BucketKinds;
 pub use self::properties::EditTerms;
 use self::quotas::Quotas;

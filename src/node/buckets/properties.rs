@@ -54,12 +54,11 @@ impl Buckets {
             None => IndexChange { drops_others: true, ..IndexChange::default() },
         };
         let layout = self.layout.coordinating()?;
-        let before = layout.state.features.indexes(&bucket);
+        let before: Vec<_> = layout.state.features.kept_indexes(&bucket).collect();
         if before.iter().any(|it| it.definition.is_unique() && change.named.contains_key(&it.name))
         {
             let builds = self.cluster_builds().await?;
-            let failed =
-                before.iter().filter(|it| builds.state_of(&bucket, it) == IndexState::Failed);
+            let failed = before.iter().filter(|it| builds.has_failed(&bucket, it));
             change.failed = failed.map(|index| index.id).collect();
         }
         let sites = self.sharing.check_list(&bucket, patch.as_ref()).await?;

@@ -10,11 +10,13 @@ use crate::layout::{Layout, of_documents};
 use crate::operation::OperationError;
 use crate::view::{BucketView, DroppingView};
 use starling_api::buckets::BucketContents;
+use starling_api::indexes::IndexView;
 use starling_config::BucketSettings;
 use starling_peer::messages::{BucketCensus, BucketCount};
 use starling_protocol::causality::Resolve;
 use starling_protocol::cluster::Features;
-use starling_types::{Bucket, Level, Limit};
+use starling_protocol::index::DeclaredIndex;
+use starling_types::{Bucket, IndexName, Level, Limit};
 
 /// How many groups of exact buckets are asked at once.
 const GROUPS_AT_ONCE: usize = 32;
@@ -129,11 +131,9 @@ pub(super) fn view_of(
         exact,
         documents,
         declared: features.is_declared(bucket),
-        indexes: features
-            .indexes(bucket)
-            .iter()
-            .map(|it| (it.name.clone(), (&it.definition).into()))
-            .collect(),
+        indexes: views_of(features.indexes(bucket)),
+        former_indexes: views_of(features.former_indexes(bucket)),
+        index_failures: BTreeMap::new(),
         index_states: <_>::default(),
         limits: features.limits(bucket).into(),
         used_bytes: None,
@@ -143,4 +143,8 @@ pub(super) fn view_of(
         group: None,
         hint: None,
     }
+}
+
+pub(super) fn views_of(indexes: &[DeclaredIndex]) -> BTreeMap<IndexName, IndexView> {
+    indexes.iter().map(|it| (it.name.clone(), (&it.definition).into())).collect()
 }

@@ -204,6 +204,7 @@ impl Topology {
                 .and_then(|peer| self.peers.membership.since(peer))
                 .map(|changed| rfc3339(changed.wall_ms)),
             may_stop: false,
+            stop_waits_while: None,
             auth: None,
             status: None,
             tls: None,
@@ -318,6 +319,7 @@ fn candidate_view(candidate: &Candidate) -> NodeView {
         software: Some(software.clone()),
         since: None,
         may_stop: true,
+        stop_waits_while: None,
         auth: None,
         status: None,
         tls: None,

@@ -19,7 +19,7 @@ use crate::memory::Growing;
 use crate::peers::calls::{CallOptions, PeerFailure};
 use crate::reach::{Answered, Calls, Question};
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::{Answer, Refusal, Resource};
+use starling_peer::messages::{Answer, DiskRoom, KeyAsk, Refusal, Resource};
 use starling_protocol::operation::{OperationError, Reached, ReplicaOutcome};
 use starling_protocol::quorum::{
     Finished, Get, GetCommand, GetPlan, Places, Quorum, RepairMode, ReplicaAnswer, ReplicaIndex,
@@ -56,6 +56,10 @@ pub(super) struct Reading<'a, D: Fetched> {
     begun_ms: u64,
     /// A replica has refused a repair, because it knows of a purge that is newer than the record that was read.
     is_overtaken: bool,
+    /// The replicas whose full disks have refused a repair.
+    full: Places,
+    /// Repairs may use the reserved space of those disks.
+    uses_reserve: bool,
     /// A replica has only a damaged copy.
     is_damaged: bool,
     /// See [`Demand::may_be_purged`].
@@ -211,6 +215,11 @@ impl Coordinator {
     }
 }
 
+/// Only nodes of feature level 6 say so, and those know [`KeyAsk::MergeFromReserve`].
+fn has_only_reserve(set: &ReplicaSet, replica: ReplicaIndex) -> bool {
+    set.peer(replica).health.room() == DiskRoom::ForDeletions
+}
+
 impl<'a> ReadPlan<'a> {
     /// Whether the read begins with a message to another node.
     pub fn asks_peers(&self) -> bool {
@@ -235,6 +244,8 @@ impl<'a> ReadPlan<'a> {
             attempt: 0,
             begun_ms: 0,
             is_overtaken: false,
+            full: Places::default(),
+            uses_reserve: false,
             is_damaged: false,
             may_be_purged: false,
             replaced: SmallVec::new(),
@@ -317,6 +328,25 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         true
     }
 
+    /// Begins a read again after full disks have refused its repair: with only those replicas, if they are enough for its
+    /// level, and otherwise with repairs from their reserves.
+    fn pass_full_disks(&mut self, index: usize) -> bool {
+        let reading = &mut self.readings[index];
+        if reading.supplied != Places::default()
+            || self.coordinator.runtime.instruments.has(PlantedBug::FullReplicasAwaited)
+        {
+            return false;
+        }
+        if !reading.core.limit_to(reading.full) {
+            let has_reserve = |it| reading.full.has(it) && has_only_reserve(&reading.set, it);
+            if reading.uses_reserve || !reading.set.indices().any(has_reserve) {
+                return false;
+            }
+            reading.uses_reserve = true;
+        }
+        self.begin_again(index)
+    }
+
     /// Whether to stop waiting: the deadline has passed, or the epoch has changed and a read has failed. That read has
     /// to be retried in the new epoch, and should not wait for slower reads.
     fn is_over(&self) -> bool {
@@ -333,6 +363,7 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
                 // If a purge happened between the responses and the repair, read again instead of failing.
                 GetCommand::Fail
                     if self.readings[index].is_overtaken && self.begin_again(index) => {}
+                GetCommand::Fail if self.pass_full_disks(index) => {}
                 GetCommand::Fail => self.fail(index),
             }
         }
@@ -388,11 +419,13 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         let (path, mut record) = merged.repair(reading.subject).expect("only records repair");
         record.record = self.coordinator.runtime.memory.clients.count(record.record);
         let to = (&*reading.set, replica);
-        self.calls.ask_replica(
-            to,
-            call,
-            Question::merge(to, path, record).of(reading.request_id()),
-        );
+        let question = if reading.uses_reserve && has_only_reserve(&reading.set, replica) {
+            let table = reading.set.vnode_at(replica).table;
+            KeyAsk::MergeFromReserve { path, table, record }.into()
+        } else {
+            Question::merge(to, path, record)
+        };
+        self.calls.ask_replica(to, call, question.of(reading.request_id()));
     }
 
     fn take(&mut self, call: ReadCall, answer: Answered) {
@@ -417,6 +450,9 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
                         let failure = other.err().unwrap_or(PeerFailure::WrongAnswer);
                         reading.is_overtaken |=
                             matches!(failure, PeerFailure::Refused(Refusal::StalePurge(_)));
+                        if failure == PeerFailure::Refused(Refusal::DiskFull) {
+                            reading.full.insert(replica);
+                        }
                         reading.reports.set(replica, failure.outcome());
                         reading.core.repair_failed(replica)
                     }

@@ -32,7 +32,7 @@ use self::directory::Directory;
 use self::skipping::{Skipped, Skipping};
 use self::trend::Trend;
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::Refusal;
+use starling_peer::messages::{DiskRoom, Refusal};
 use starling_storage::{
     Batch, BoxFuture, CommitError, FileNotice, Health, Prepared, Space, Store, Syncing,
     least_free_bytes,
@@ -101,6 +101,15 @@ impl Disk {
             Condition::Fine => None,
             Condition::Full | Condition::Exhausted => Some(Refusal::DiskFull),
             Condition::Failing(_) => Some(Refusal::NotServing),
+        }
+    }
+
+    /// The writes that the free space allows. A failing disk is not full.
+    pub fn room(&self) -> DiskRoom {
+        match &*self.condition.lock() {
+            Condition::Fine | Condition::Failing(_) => DiskRoom::ForValues,
+            Condition::Full => DiskRoom::ForDeletions,
+            Condition::Exhausted => DiskRoom::ForNothing,
         }
     }
 
@@ -222,8 +231,10 @@ impl Disk {
             Health::NoRoom(_) => Condition::Exhausted,
             Health::Sound => {
                 let floor = self.runtime.settings.storage.min_free_bytes;
+                let is_exhausted = self.room() == DiskRoom::ForNothing;
+                let margin = if is_exhausted { self.margin_bytes().min(floor / 4) } else { 0 };
                 match self.store.free_bytes() {
-                    Ok(free) if free < floor - floor / RESERVE => Condition::Exhausted,
+                    Ok(free) if free < floor - floor / RESERVE + margin => Condition::Exhausted,
                     Ok(free) if free < self.least_free_bytes() => Condition::Full,
                     _ => Condition::Fine,
                 }
@@ -234,7 +245,18 @@ impl Disk {
     /// The free space below which the disk counts as full.
     fn least_free_bytes(&self) -> u64 {
         let floor = self.runtime.settings.storage.min_free_bytes;
-        least_free_bytes(floor, self.store.compaction_bytes())
+        let margin = if self.room() == DiskRoom::ForValues { 0 } else { self.margin_bytes() };
+        least_free_bytes(floor, self.store.compaction_bytes()).saturating_add(margin)
+    }
+
+    /// The further space that a disk needs to leave a state again. Free space swings, because a memtable's writes are in
+    /// the log, and for a moment also in a data file.
+    fn margin_bytes(&self) -> u64 {
+        let storage = &self.runtime.settings.storage;
+        if self.runtime.instruments.has(PlantedBug::FullWithoutMargin) {
+            return 0;
+        }
+        2 * storage.min_free_bytes.min(storage.memtable_bytes as u64)
     }
 }
 
@@ -290,6 +312,13 @@ impl Disk {
     /// Whether the disk accepts deletions and the node's own small notes. Counts no refused write.
     pub fn has_reserve(&self) -> bool {
         matches!(*self.condition.lock(), Condition::Fine | Condition::Full)
+    }
+
+    /// Whether the store works, and an eighth of the floor is free.
+    pub fn has_last_bytes(&self) -> bool {
+        let least = self.runtime.settings.storage.min_free_bytes / 8;
+        matches!(self.store.health(), Health::Sound)
+            && self.store.free_bytes().is_ok_and(|free| free > least)
     }
 
     /// Like [`Self::refuse_deletions`], for rounds that run without any client's write. Counts no refused write.

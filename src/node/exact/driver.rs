@@ -24,7 +24,8 @@ use super::stored::log_batch;
 use super::{Exact, needed_copies, peer_with, wanted_members};
 use crate::layout::Layout;
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::{ExactAnswer, ExactAsk, Refusal};
+use starling_peer::messages::{DiskRoom, ExactAnswer, ExactAsk, Refusal};
+use starling_protocol::cluster::StateStamp;
 use starling_protocol::exact::{
     GroupMember, KeyAction, LogCommand, LogEntry, LogLimit, LogPayload, LogPosition, MemberEffect,
     MemberId, MemberLog, NewEra, Packet, PacketBody, StateHead, TICK_MS, Work,
@@ -84,6 +85,8 @@ pub(super) struct MemberDriver {
     reads: ReadRounds,
     /// The Raft term in which this member last began an era (a range of revisions), and that era's `least_revision`.
     era: Option<(u64, u64)>,
+    /// The Raft term and the cluster state for which this member has last logged the unique indexes.
+    declared: Option<(u64, StateStamp)>,
     applicants: Vec<(MemberId, Instant)>,
     steered: Instant,
     /// Set while this member leads although its node is sick, and another voter is healthy.
@@ -127,6 +130,7 @@ impl MemberDriver {
             unacknowledged: Vec::new(),
             reads: ReadRounds::default(),
             era: None,
+            declared: None,
             applicants: Vec::new(),
             steered: Instant::now(),
             hands_over_since: None,
@@ -204,10 +208,20 @@ impl MemberDriver {
         {
             return;
         }
-        let has_room = packet.entry_bytes() == 0 || self.exact.disk.refuse_deletions().is_ok();
+        let has_room = packet.entry_bytes() == 0 || self.takes_entries();
         if has_room && self.exact.disk.failure().is_none() {
             self.member.receive(packet);
         }
+    }
+
+    /// Without new entries, a group can't change its leader, and so can't serve reads. So once full disks refuse its
+    /// clients' values, a member may catch up beyond its reserve.
+    fn takes_entries(&self) -> bool {
+        let disk = &self.exact.disk;
+        let is_group_full =
+            || self.exact.layout.get().is_some_and(|it| self.lacks_room(&it, DiskRoom::ForValues));
+        (disk.room() == DiskRoom::ForNothing && is_group_full() && disk.has_last_bytes())
+            || disk.refuse_deletions().is_ok()
     }
 
     fn propose(&mut self, proposals: Vec<(Work, Proposer)>) {
@@ -223,6 +237,9 @@ impl MemberDriver {
         self.member.wake();
         let era = layout.as_deref().and_then(|layout| self.new_era(layout));
         let mut commands = Vec::from_iter(era.map(Work::BeginEra).map(encode));
+        let declaration = layout.as_deref().and_then(|layout| self.declaration(layout));
+        let is_declaring = declaration.is_some();
+        commands.extend(declaration.map(encode));
         let (first_place, mut proposers) = (commands.len() as u64, Vec::new());
         for (work, proposer) in proposals {
             match self.refusal(layout.as_deref(), &work) {
@@ -236,6 +253,9 @@ impl MemberDriver {
         let first = if proposers.is_empty() { None } else { self.member.propose(commands) };
         if let Some((first, era)) = first.zip(era) {
             self.era = Some((first.term, era.least_revision));
+        }
+        if let Some((first, layout)) = first.zip(layout).filter(|_| is_declaring) {
+            self.declared = Some((first.term, layout.stamp));
         }
         for (place, proposer) in (first_place..).zip(proposers) {
             match first {
@@ -261,6 +281,17 @@ impl MemberDriver {
             least_revision,
             most_receipt_bytes: runtime.settings.max_receipt_bytes as u64,
             has_all_members: members.all().into_iter().all(|id| self.member.matched(id) > 0),
+        })
+    }
+
+    /// The declarations that the leader must log before its next command, so that no write passes a unique index that the
+    /// group does not know yet.
+    fn declaration(&self, layout: &Layout) -> Option<Work> {
+        let bucket = &self.running.bucket;
+        let is_needed = self.declared != Some((self.member.leads()?, layout.stamp))
+            && layout.state.features.kept_indexes(bucket).any(|it| it.definition.is_unique());
+        is_needed.then(|| {
+            Work::DeclareIndexes(layout.stamp, self.exact.declared_indexes(layout, bucket))
         })
     }
 
@@ -329,6 +360,11 @@ impl MemberDriver {
             return Some(ExactAnswer::TooFewCopies(acks));
         }
         let grows = actions().any(|action| !matches!(action, KeyAction::Get | KeyAction::Delete));
+        let needed = if grows { DiskRoom::ForValues } else { DiskRoom::ForDeletions };
+        if layout.is_some_and(|layout| self.lacks_room(layout, needed)) {
+            self.exact.runtime.metrics.writes_refused_disk_full();
+            return Some(ExactAnswer::DiskFull);
+        }
         let disk = &self.exact.disk;
         let refusal = if grows { disk.refuse_writes() } else { disk.refuse_deletions() }.err()?;
         self.member.hand_over();
@@ -337,6 +373,14 @@ impl MemberDriver {
         } else {
             ExactAnswer::Elsewhere(None)
         })
+    }
+
+    /// Whether a majority would need a full disk. The entry would use up that disk's reserve, or stay undecided.
+    fn lacks_room(&self, layout: &Layout, needed: DiskRoom) -> bool {
+        let members = &self.member.log().state().members;
+        let up = |id: MemberId| peer_with(layout, id.disk()).filter(|it| layout.is_up(it));
+        !members.has_majority(|id| up(id).is_some_and(|it| it.health.room() <= needed))
+            && members.has_majority(|id| up(id).is_some())
     }
 
     fn tick(&mut self) {

@@ -12,6 +12,7 @@ use super::stored::PAGE_BYTES;
 use super::upkeep::due_buckets;
 use super::{Exact, wanted_members};
 use crate::layout::Layout;
+use crate::runtime::instruments::PlantedBug;
 use crate::runtime::pace::Pace;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::messages::{BuildReport, ExactAnswer};
@@ -107,9 +108,25 @@ impl Exact {
         members.map(report).filter(|report| !report.indexes.is_empty()).collect()
     }
 
+    /// The indexes that this node's member has applied, if it leads the bucket's group.
+    pub fn builds_of_leader(&self, layout: &Layout, bucket: &Bucket) -> Option<BuildReport> {
+        let member = self.member(layout, bucket)?;
+        let leads = member.view.borrow().leader == Some(member.id);
+        leads.then(|| BuildReport { bucket: bucket.clone(), indexes: member.builds.lock().clone() })
+    }
+
+    /// The declarations that a bucket's log should have.
+    pub(super) fn declared_indexes(&self, layout: &Layout, bucket: &Bucket) -> Vec<DeclaredIndex> {
+        let features = &layout.state.features;
+        if self.runtime.instruments.has(PlantedBug::FormerIndexDropped) {
+            return features.indexes(bucket).to_vec();
+        }
+        features.kept_indexes(bucket).cloned().collect()
+    }
+
     /// On a leader, does the remaining index work. On a follower, wakes the group. `None` if work remains.
     async fn keep_indexes(&self, layout: &Layout, member: &RunningMember) -> Option<()> {
-        let (declared, mut pace) = (layout.state.features.indexes(&member.bucket), None);
+        let (declared, mut pace) = (self.declared_indexes(layout, &member.bucket), None);
         loop {
             let MemberView { copy, leader, head, differs, .. } = member.view.borrow().clone();
             let indexes = match copy.filter(|_| head.has_indexes() && !differs) {
@@ -120,7 +137,7 @@ impl Exact {
             };
             *member.builds.lock() =
                 indexes.all.iter().map(|(it, build)| (it.id, build.state(head.keys))).collect();
-            let is_outdated = indexes.are_replaced_by(&layout.stamp, declared);
+            let is_outdated = indexes.are_replaced_by(&layout.stamp, &declared);
             let running = indexes.all.into_iter().find_map(|(index, build)| match build {
                 GroupBuild::Running { after, .. } => Some((index, after)),
                 _ => None,
@@ -137,7 +154,7 @@ impl Exact {
                 Some((index, after)) => {
                     Work::BuildIndex(self.next_step(member, copy?, &index, after).await?)
                 }
-                None => Work::DeclareIndexes(layout.stamp, declared.to_vec()),
+                None => Work::DeclareIndexes(layout.stamp, declared.clone()),
             };
             matches!(member.propose(work).await, ExactAnswer::Taken).then_some(())?;
             let last = member.view.borrow().last;

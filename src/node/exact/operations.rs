@@ -3,6 +3,7 @@
 mod fields;
 mod freshness;
 mod memory;
+mod transactions;
 
 use std::num::NonZeroU8;
 use std::sync::Arc;
@@ -37,8 +38,7 @@ use starling_protocol::causality::{
 use starling_protocol::cluster::groups::token_of;
 use starling_protocol::document::Counters;
 use starling_protocol::exact::{
-    KeyAction, KeyHead, KeyOperation, KeyState, MemberId, ReceiptAccount, Transaction,
-    TransactionEnd, TransactionOutcome, TransactionTerms,
+    KeyAction, KeyHead, KeyOperation, KeyState, MemberId, TransactionEnd,
 };
 use starling_protocol::listing::Cursor;
 use starling_protocol::operation::{
@@ -459,6 +459,13 @@ impl BucketCall<'_> {
                 refuse(place, &|_| failed(ExactFailure::NotUnique(index.clone()).into()));
                 return Ok(AtomicAnswer { is_done: false, is_replay, results });
             }
+            TransactionEnd::Unindexable(place, index) => {
+                refuse(place, &|_| failed(ExactFailure::Unindexable(index.clone()).into()));
+                return Ok(AtomicAnswer { is_done: false, is_replay, results });
+            }
+            TransactionEnd::IndexBuilding(index) => {
+                return Err(ExactFailure::IndexBuilding(index).into());
+            }
             TransactionEnd::TooLarge => return Err(ExactFailure::TooLarge.into()),
             TransactionEnd::TooManyTerms => return Err(ExactFailure::TooManyTerms.into()),
             TransactionEnd::ReceiptsFull => return Err(ExactFailure::ReceiptsFull.into()),
@@ -493,24 +500,6 @@ impl BucketCall<'_> {
             self.acks = Some(*acks);
         }
         Ok(answer.without_counts())
-    }
-
-    async fn transact(
-        &mut self,
-        operations: Vec<KeyOperation>,
-        intent: Option<Intent>,
-        account: Option<ReceiptAccount>,
-    ) -> Result<TransactionOutcome, OperationError> {
-        let _rows = self.room_for_rows(&operations).await?;
-        let (open, ttl) =
-            (self.exact.open_request(self.group), self.exact.layout.ttl_of(self.bucket));
-        let terms =
-            TransactionTerms { ttl, level: self.layout.state.features.level(), account, tie_ms: 0 };
-        let transaction = Transaction { request: open.number, intent, terms, operations };
-        match self.ask(&ExactAsk::Transact(transaction)).await? {
-            ExactAnswer::Ended(outcome) => Ok(outcome),
-            _ => Err(ExactFailure::Undecided(self.reached()).into()),
-        }
     }
 
     /// Runs a read-only transaction without storing anything. Below feature level 3 it has to go through the log.

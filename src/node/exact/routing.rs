@@ -19,7 +19,7 @@ use crate::operation::RequestOptions;
 use crate::peers::calls::PeerFailure;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::Condition;
-use starling_peer::messages::{Answer, ExactAnswer, ExactAsk, ExactRequest, Request};
+use starling_peer::messages::{Answer, DiskRoom, ExactAnswer, ExactAsk, ExactRequest, Request};
 use starling_protocol::exact::{DiskTag, RequestNumber};
 use starling_protocol::operation::{
     Acks, ExactFailure, OperationError, Reached, ReplicaOutcome, ReplicaReport,
@@ -350,7 +350,10 @@ impl<'a> LeaderSearch<'a> {
             // A leader with a full disk transfers its leadership, so retry. Give up at the second `DiskFull`.
             Ok(ExactAnswer::DiskFull) => {
                 let is_final = matches!(self.refusal, Some(OperationError::DiskFull { .. }));
-                self.refusal = Some(OperationError::DiskFull { node: peer.id.clone() });
+                let set = holders(layout, self.bucket);
+                let full = set.peers.iter().find(|it| it.health.room() != DiskRoom::ForValues);
+                self.refusal =
+                    Some(OperationError::DiskFull { node: full.unwrap_or(peer).id.clone() });
                 self.next_call = Instant::now() + ASK_NEXT_AFTER;
                 return self.refusal.clone().filter(|_| is_final).map(Err);
             }

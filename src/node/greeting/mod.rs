@@ -41,8 +41,8 @@ use crate::runtime::{Phase, Runtime};
 use crate::start_error::StartError;
 use starling_peer::PeerAddress;
 use starling_peer::messages::{
-    Answer, Envelope, Greeting, GreetingAnswer, HealthNotice, Hello, HelloAnswer, Opinion,
-    PastBoot, Refusal, Reply, Request, StartReport,
+    Answer, DiskRoom, Envelope, Greeting, GreetingAnswer, HealthNotice, Hello, HelloAnswer,
+    Opinion, PastBoot, Refusal, Reply, Request, StartReport,
 };
 use starling_protocol::cluster::Standing;
 use starling_storage::CommitError;
@@ -176,6 +176,7 @@ impl Greetings {
                 // A node starts healthy.
                 let healthy = HealthNotice { start: hello.nonce, number: 0, slow: None };
                 self.peers.adopt_notice(peer, healthy);
+                peer.health.note_room(DiskRoom::ForValues);
                 // The node was away: send it what it missed now.
                 self.runtime.due.hand_off();
                 self.runtime.due.compare(Some(node));

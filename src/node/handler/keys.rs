@@ -18,6 +18,7 @@ use crate::layout::{Layout, Place};
 use crate::memory::Growing;
 use crate::operation::{Freshness, RequestOptions, Write};
 use crate::peers::calls::CallOptions;
+use crate::replica::edit::{ChangeOptions, WhenFull};
 use crate::replica::reading::COLD_WAIT;
 use crate::replica::turns::{NoTurn, TurnKind};
 use starling_peer::messages::{
@@ -54,6 +55,7 @@ impl Node {
         let (mut reads, mut turns, mut merges, mut writes) = Default::default();
         let mut route = WriteRoute::LastResort;
         let mut turn_kind = TurnKind::Round;
+        let mut when_full = WhenFull::RefusedIfItWrites;
         let is_gathered = count > 1 && requests.iter().any(|it| it.request_id.is_some());
         for (at, KeyRequest { ask, request_id }) in requests.into_iter().enumerate() {
             if matches!(ask, KeyAsk::LoneTurn { .. }) {
@@ -61,6 +63,10 @@ impl Node {
             }
             if matches!(ask, KeyAsk::Mint(_) | KeyAsk::MintAfterRead(..)) {
                 route = WriteRoute::Forwarded;
+            }
+            // Such a request has a bundle of its own.
+            if matches!(ask, KeyAsk::MergeFromReserve { .. }) {
+                when_full = WhenFull::TakenFromReserve;
             }
             let sorted = match ask {
                 KeyAsk::Read { path, table, part } => {
@@ -77,7 +83,8 @@ impl Node {
                 KeyAsk::Turn { path, table, .. } | KeyAsk::LoneTurn { path, table } => {
                     layout.place(path, table).map(|it| add(&mut turns, (at, count), it))
                 }
-                KeyAsk::Merge { path, table, record } => {
+                KeyAsk::Merge { path, table, record }
+                | KeyAsk::MergeFromReserve { path, table, record } => {
                     layout.place(path, table).map(|it| add(&mut merges, (at, count), (it, record)))
                 }
                 KeyAsk::Mint(mint) | KeyAsk::MintAsLastResort(mint) => {
@@ -104,7 +111,7 @@ impl Node {
             self.read_singly(reads, terms, &mut replies).await;
         }
         if !merges.is_empty() {
-            Box::pin(self.answer_merges(merges, from, terms, &mut replies)).await;
+            Box::pin(self.answer_merges(merges, when_full, from, terms, &mut replies)).await;
         }
         if !writes.is_empty() {
             let (positions, writes): (Vec<usize>, Vec<_>) = writes.into_iter().unzip();
@@ -283,12 +290,15 @@ impl Node {
     async fn answer_merges(
         &self,
         merges: OfKind<(Place, Carried)>,
+        when_full: WhenFull,
         from: &NodeId,
         terms: &CallOptions,
         replies: &mut [KeyReply],
     ) {
         let (positions, records): (Vec<usize>, Vec<_>) = merges.into_iter().unzip();
-        let merged = self.replica.merge_many(&terms.at, records, from, terms.deadline).await;
+        let options =
+            ChangeOptions { when_full, ..ChangeOptions::for_clients(terms.at, terms.deadline) };
+        let merged = self.replica.merge_many(records, from, &options).await;
         self.replica.turns.end(merged.iter().map(|(path, _)| path), terms.request_id.as_ref());
         for (at, (_, merged)) in positions.into_iter().zip(merged) {
             replies[at] = merged.map(|_| KeyAnswer::Merged);

@@ -83,6 +83,10 @@ impl NodeHealth {
                 self.finish_minted_writes().await;
                 None
             }
+            HealthAsk::Room(room) => {
+                sender.health.note_room(room);
+                None
+            }
         };
         Ok(Answer::Health(HealthAnswer { notice: layout.this().health.notice(), delay }))
     }

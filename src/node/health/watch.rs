@@ -10,8 +10,8 @@ use super::diagnosis::{DelaySample, NOTICEABLE};
 use super::{NodeHealth, compared_peers};
 use crate::layout::Layout;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
-use starling_peer::messages::{HealthAsk, HealthNotice, Resource};
-use starling_types::HEALTH_SINCE;
+use starling_peer::messages::{DiskRoom, HealthAsk, HealthNotice, Resource};
+use starling_types::{HEALTH_SINCE, ROOM_NOTICES_SINCE};
 
 /// Not 100 ms: a throttled container runs once in that time, so such a timer would never be late.
 const TICK: Duration = Duration::from_millis(75);
@@ -44,6 +44,8 @@ pub(super) struct HealthWatch {
     /// The number of clients' requests at the last ping.
     requests: u64,
     repeated_at: Instant,
+    /// The room on the disk that the peers were last told, and when.
+    told_room: (DiskRoom, Instant),
     clocks_read_at: Option<Instant>,
     is_clock_outvoted: bool,
 }
@@ -76,6 +78,7 @@ impl Recurring for HealthWatch {
             self.publish(&layout).await;
             self.ping(&layout);
             self.repeat_notices(&layout);
+            self.tell_room(&layout);
             self.read_clocks(&layout);
         }
         RoundOutcome::Done
@@ -94,6 +97,7 @@ impl HealthWatch {
             pinged_at: Instant::now(),
             requests: 0,
             repeated_at: Instant::now(),
+            told_room: (DiskRoom::ForValues, Instant::now()),
             clocks_read_at: None,
             is_clock_outvoted: false,
         };
@@ -222,6 +226,19 @@ impl HealthWatch {
         let due =
             layout.others().filter(|it| is_outvoted || !clocks.is_recent(it.incarnation, steady));
         self.health.send(due, HealthAsk::Ping);
+    }
+
+    /// Tells all nodes when the room on this disk changes, and repeats that while it is full.
+    fn tell_room(&mut self, layout: &Layout) {
+        let room = self.health.disk.room();
+        let (told, told_at) = self.told_room;
+        let is_due =
+            room != told || (room != DiskRoom::ForValues && told_at.elapsed() >= REPEAT_EVERY);
+        if is_due && layout.state.features.level() >= ROOM_NOTICES_SINCE {
+            self.told_room = (room, Instant::now());
+            layout.this().health.note_room(room);
+            self.health.send(layout.others(), HealthAsk::Room(room));
+        }
     }
 
     /// Makes up for lost notices.

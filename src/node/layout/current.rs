@@ -18,7 +18,7 @@ use starling_protocol::merkle::Shape;
 use starling_protocol::operation::OperationError;
 use starling_protocol::view::ReadPolicy;
 use starling_types::{
-    Bucket, ClusterId, FREEING_SINCE, FeatureLevel, KeyPath, Level, ReplicationFactor,
+    AuthMode, Bucket, ClusterId, FREEING_SINCE, FeatureLevel, KeyPath, Level, ReplicationFactor,
     SESSIONS_SINCE, Ttl, VnodeId,
 };
 
@@ -32,6 +32,8 @@ pub struct CurrentLayout {
     pub present: Watched<Option<StateStamp>>,
     /// A later state is decided, and a hanging disk keeps this node from adopting it.
     pub is_stuck: AtomicBool,
+    /// The mode if neither the settings nor the cluster have one.
+    pub(super) default_auth: AuthMode,
     token_key: OnceLock<TokenKey>,
     session_seal: OnceLock<SessionSeal>,
 }
@@ -94,11 +96,14 @@ pub(crate) fn of_documents(settings: BucketSettings) -> BucketSettings {
 
 impl CurrentLayout {
     pub fn new(runtime: &Arc<Runtime>) -> Self {
+        // Beyond loopback, a node without a mode only runs while it looks for its cluster.
+        let is_exposed = runtime.settings.listens_beyond_loopback();
         Self {
             runtime: Arc::clone(runtime),
             layout: ArcSwapOption::empty(),
             present: Watched::new(None),
             is_stuck: AtomicBool::new(false),
+            default_auth: if is_exposed { AuthMode::Enforce } else { AuthMode::Off },
             token_key: OnceLock::new(),
             session_seal: OnceLock::new(),
         }

@@ -16,12 +16,8 @@ pub enum Unproven {
 impl CurrentLayout {
     /// The mode in which this node serves clients now.
     pub fn auth(&self) -> AuthMode {
-        let settings = &self.runtime.settings;
-        let chosen = settings.auth.or_else(|| self.guard()?.auth);
-        // Beyond loopback, such a node only runs while it looks for its cluster.
-        chosen.unwrap_or_else(|| {
-            if settings.listens_beyond_loopback() { AuthMode::Enforce } else { AuthMode::Off }
-        })
+        let chosen = self.runtime.settings.auth.or_else(|| self.guard()?.auth);
+        chosen.unwrap_or(self.default_auth)
     }
 
     /// Whether other machines are served without a token.

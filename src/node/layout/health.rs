@@ -1,16 +1,25 @@
 //! A node's health, as that node has last stated it (correctness, section 21, rule 1).
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
-use starling_peer::messages::{HealthNotice, Resource};
+use starling_peer::messages::{DiskRoom, HealthNotice, Resource};
+
+/// How long a disk counts as full after its node has said so. A full node says so once a second.
+const FULL_FOR: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub struct StatedHealth {
     notice: Mutex<HealthNotice>,
     /// Follows `notice`, so that requests take no lock in a healthy cluster.
     is_sick: AtomicBool,
+    /// The last statement of a full disk, with its time.
+    full: Mutex<Option<(DiskRoom, Instant)>>,
+    /// Follows `full`, as `is_sick` follows `notice`.
+    may_be_full: AtomicBool,
 }
 
 impl StatedHealth {
@@ -27,6 +36,19 @@ impl StatedHealth {
 
     pub fn notice(&self) -> HealthNotice {
         *self.notice.lock()
+    }
+
+    /// What the node's disk has room for, as far as the node has said.
+    #[inline]
+    pub fn room(&self) -> DiskRoom {
+        let full = self.may_be_full.load(Ordering::Relaxed).then(|| *self.full.lock()).flatten();
+        full.filter(|(_, at)| at.elapsed() < FULL_FOR).map_or(DiskRoom::ForValues, |(room, _)| room)
+    }
+
+    pub fn note_room(&self, room: DiskRoom) {
+        let mut full = self.full.lock();
+        *full = (room != DiskRoom::ForValues).then(|| (room, Instant::now()));
+        self.may_be_full.store(full.is_some(), Ordering::Relaxed);
     }
 
     /// Keeps a notice, unless a later one is known. True if the node has thereby stepped aside or returned.

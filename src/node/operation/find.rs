@@ -68,6 +68,16 @@ const fn wrong_cursor(error: CursorError) -> &'static str {
 }
 
 /// Quotes a key for a message.
+/// Says that the successor of a unique index has found two keys with one term.
+pub(crate) fn why_unchanged(index: &IndexName, one: &Key, other: &Key) -> String {
+    format!(
+        "index {index} stays as it was, because the keys {} and {} have the same values under its new declaration. Change or \
+         delete one of them and declare it again, or go back to its former declaration",
+        quoted(one),
+        quoted(other)
+    )
+}
+
 fn quoted(key: &Key) -> String {
     match std::str::from_utf8(key.as_bytes()) {
         Ok(text) => format!("{text:?}"),

@@ -2,10 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use starling_protocol::causality::MAX_DRIFT_MS;
 use starling_types::NodeId;
-
-/// A clock may differ from the median by this much, in ms.
-const TOLERANCE_MS: u64 = 500;
 
 /// A lower bound on how far a peer's clock is ahead, in ms; negative if behind. Zero if the peer's timestamp falls
 /// between the start and end of the call, so a slow response never looks like clock skew.
@@ -23,7 +21,7 @@ pub(super) fn wrong(offsets: Vec<(NodeId, i64)>) -> Vec<(NodeId, i64)> {
     let median =
         std::cmp::min_by_key(sorted[last / 2], sorted[last.div_ceil(2)], |ms| ms.unsigned_abs());
     let relative = offsets.into_iter().map(|(node, ms)| (node, ms.saturating_sub(median)));
-    relative.filter(|(_, ms)| ms.unsigned_abs() > TOLERANCE_MS).collect()
+    relative.filter(|(_, ms)| ms.unsigned_abs() > MAX_DRIFT_MS).collect()
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::needed::Slowness;
 use super::verdict::CopiesLeft;
 use crate::layout::{Layout, ReplicaSet};
 use crate::view::CopiesView;
@@ -16,7 +17,7 @@ use starling_types::{Level, NodeId, ReplicationFactor, VnodeId};
 /// The vnodes of each node that may lack acknowledged data.
 pub type Incomplete = BTreeMap<NodeId, VnodeSet>;
 
-/// The nodes' own reports of missing data and failing disks.
+/// The reasons why quorums can't fully rely on running nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lacking {
     pub incomplete: Incomplete,
@@ -24,6 +25,12 @@ pub struct Lacking {
     pub refusing: BTreeSet<NodeId>,
     /// Nodes that can't read some of their keys. Those may be in any vnode.
     pub damaged: BTreeSet<NodeId>,
+    /// Nodes that have missed writes, and have no space for a read repair. Each has its place in the order in which they
+    /// fell behind, from 0 for the last.
+    pub unrepairable: BTreeMap<NodeId, usize>,
+    /// Nodes that are suspect, or have sent no recent status.
+    pub silent: BTreeSet<NodeId>,
+    pub slow: BTreeMap<NodeId, Slowness>,
 }
 
 /// The cache key of `Counted`: the cluster state, which nodes are up, and their reports.
@@ -34,7 +41,7 @@ pub struct Copies {
     /// For each table in use, the live copies of its partitions.
     pub tables: Vec<CopiesView>,
     pub left: CopiesLeft,
-    /// Nodes without which some partition has no quorum.
+    /// Nodes whose place in some quorum the other nodes can't take.
     pub needed: BTreeSet<NodeId>,
 }
 
@@ -134,10 +141,6 @@ impl Count<'_> {
                 self.copies.left.unwritable += 1;
             }
             self.note_needed(set, present, &live);
-            self.note_needed(set, present, &writable);
-            let mut intact = live.clone();
-            intact.retain(|replica| !self.lacking.damaged.contains(&set.peer(*replica).id));
-            self.note_needed(set, present, &intact);
         }
         // During a transition, writes also need a quorum of the future replicas. Those count even before they have
         // received the data.
@@ -163,9 +166,15 @@ impl Count<'_> {
     }
 
     fn note_needed(&mut self, set: &ReplicaSet, quorum: &Quorum, live: &[ReplicaIndex]) {
-        if live.len() <= usize::from(quorum.required) {
-            let needed = live.iter().map(|replica| set.peer(*replica).id.clone());
-            self.copies.needed.extend(needed);
+        let lacking = self.lacking;
+        let required = usize::from(quorum.required);
+        let nodes = || live.iter().map(|replica| &set.peer(*replica).id);
+        for node in nodes() {
+            let readers = nodes().filter(|other| lacking.stands_in_for_reads(other, node));
+            let writers = nodes().filter(|other| lacking.stands_in_for_writes(other, node));
+            if readers.count() < required || writers.count() < required {
+                self.copies.needed.insert(node.clone());
+            }
         }
     }
 

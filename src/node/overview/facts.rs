@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use super::copies::Copies;
 use super::groups::ReportedGroup;
+use super::needed::StopRule;
 use super::verdict::{
-    Away, Change, DifferingLimit, ExpiredBytes, ExpiringToken, Facts, PullFacts, SickNode,
-    UnreadyIndex,
+    Away, Change, ExpiredBytes, ExpiringToken, Facts, PullFacts, SickNode, UnreadyIndex,
 };
-use super::{Overview, ReportedStatus, clocks};
+use super::{Overview, ReportedStatus, clocks, settings};
 use crate::buckets::REMOVAL_TASK;
 use crate::exact::COPY_TASK;
 use crate::layout::{Layout, Peer};
@@ -53,7 +53,6 @@ pub(super) struct Look<'a> {
     pub(super) layout: &'a Arc<Layout>,
     pub(super) view: &'a ClusterView,
     pub(super) reported: &'a BTreeMap<NodeId, ReportedStatus>,
-    pub(super) copies: &'a Copies,
     pub(super) groups: &'a [ReportedGroup<'a>],
     /// Why this node's view of its peers is not reliable yet.
     pub(super) unready: Option<String>,
@@ -86,7 +85,7 @@ impl Look<'_> {
         up.map(|(id, reported)| (id, &*reported.status))
     }
 
-    fn those(&self, is_so: impl Fn(&Status) -> bool) -> Vec<NodeId> {
+    pub(super) fn those(&self, is_so: impl Fn(&Status) -> bool) -> Vec<NodeId> {
         self.statuses().filter(|(_, status)| is_so(status)).map(|(id, _)| id.clone()).collect()
     }
 
@@ -151,6 +150,7 @@ impl Look<'_> {
                     bucket: bucket.clone(),
                     index: index.clone(),
                     state,
+                    has_former: features.former_index(bucket, &index.name).is_some(),
                 }));
             }
         }
@@ -289,7 +289,7 @@ impl Look<'_> {
 
     /// Pairs of nodes in which one can't reach the other. Excludes a node that nobody reaches: it will soon count as
     /// down.
-    fn dead_links(&self) -> Vec<(NodeId, NodeId)> {
+    pub(super) fn dead_links(&self) -> Vec<(NodeId, NodeId)> {
         let fresh = || {
             self.reported
                 .iter()
@@ -318,7 +318,7 @@ impl Look<'_> {
     }
 
     /// A node with a hanging disk can't adopt a new epoch, and then sends no status. Its notices still arrive.
-    fn sick_nodes(&self) -> Vec<SickNode> {
+    pub(super) fn sick_nodes(&self) -> Vec<SickNode> {
         let sick = |peer: &Arc<Peer>| {
             let reported = self.reported.get(&peer.id).filter(|it| it.at.elapsed() < FRESH);
             let (resource, delays) = match reported {
@@ -332,22 +332,11 @@ impl Look<'_> {
         self.layout.peers.iter().filter(|peer| self.layout.is_up(peer)).filter_map(sick).collect()
     }
 
-    fn slow_disks(&self) -> Vec<(NodeId, u64)> {
+    pub(super) fn slow_disks(&self) -> Vec<(NodeId, u64)> {
         let is_slow =
             |status: &Status| status.sync_ms >= SLOW_SYNC_MS && status.refuses_writes.is_none();
         let slow = self.statuses().filter(|(_, status)| is_slow(status));
         slow.map(|(id, status)| (id.clone(), status.sync_ms)).collect()
-    }
-
-    fn differing_limit(&self) -> Option<DifferingLimit> {
-        let mut all: BTreeMap<&String, BTreeMap<u64, Vec<NodeId>>> = BTreeMap::new();
-        for (id, status) in self.statuses() {
-            for (name, value) in &status.limits {
-                all.entry(name).or_default().entry(*value).or_default().push(id.clone());
-            }
-        }
-        let (name, values) = all.into_iter().find(|(_, values)| values.len() > 1)?;
-        Some(DifferingLimit { name: name.clone(), values: values.into_iter().collect() })
     }
 
     fn expiring_tokens(&self, now_ms: u64) -> Vec<ExpiringToken> {
@@ -369,7 +358,7 @@ impl Look<'_> {
 
 impl Overview {
     /// The facts as this node knows them now.
-    pub(super) fn facts(&self, look: &Look<'_>) -> Facts {
+    pub(super) fn facts(&self, look: &Look<'_>, copies: &Copies, rule: &StopRule<'_>) -> Facts {
         let state = &look.layout.state;
         let Candidates { new: candidates, namesakes, emptied } = look.candidates();
         let lost = state.nodes.iter().filter(|node| node.role == Role::Lost);
@@ -388,13 +377,19 @@ impl Overview {
         // Don't also report a node with a lost disk as starting: that status comes from its empty replacement at the
         // same address. An older copy has its own finding too.
         starting.retain(|(id, _)| !emptied.contains(id) && !restored.contains(id));
-        let mut copies = look.copies.left.clone();
+        let mut copies = copies.left.clone();
         // A node that has lost its disk can't restore a quorum.
         copies.rescuers.retain(|id| down.iter().any(|away| away.node == *id));
         let dead_links = look.dead_links();
         Facts {
             this: Some(look.layout.this().id.clone()),
             nodes: look.nodes().into_iter().map(|node| node.id.clone()).collect(),
+            may_stop: look
+                .nodes()
+                .into_iter()
+                .map(|node| node.id.clone())
+                .filter(|id| rule.may_stop(id))
+                .collect(),
             unready: look.unready.clone(),
             elsewhere: look.elsewhere(),
             down,
@@ -442,7 +437,7 @@ impl Overview {
             slow_disks: look.slow_disks(),
             sick: look.sick_nodes(),
             expiring_tokens: look.expiring_tokens(self.runtime.agreed_ms()),
-            differing_limit: look.differing_limit(),
+            differing_settings: settings::differing(look.statuses()),
             indexes: look.unready_indexes(),
             over_quota: self.buckets.quotas.exceeded(look.layout),
             pulls: self.pulls(look.layout),

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ReportedStatus;
+use super::copies::Lacking;
 use super::verdict::{GroupFacts, OfferedCopy};
 use crate::exact::{holders, peer_with};
 use crate::layout::Layout;
@@ -109,9 +110,14 @@ impl<'a> ReportedGroup<'a> {
             && !own.members.voter_sets().all(|voters| voters.contains(&own.id))
     }
 
-    /// Whether the bucket would take no writes without this node.
-    pub fn needs(&self, node: &NodeId) -> bool {
-        let is_other = |id| self.node_of(id).is_some_and(|it| it != node && !self.is_behind(it));
+    /// Whether the other members can't take this node's place in a majority.
+    pub fn needs(&self, node: &NodeId, lacking: &Lacking) -> bool {
+        // Without space for its log, a member may neither catch up nor vote until it has got a larger disk.
+        if lacking.refusing.contains(node) && self.is_behind(node) {
+            return false;
+        }
+        let stands_in = |it: &NodeId| lacking.stands_in_for_writes(it, node) && !self.is_behind(it);
+        let is_other = |id| self.node_of(id).is_some_and(stands_in);
         let is_member = self.members.all().into_iter().any(|id| self.node_of(id) == Some(node));
         is_member && !self.members.has_majority(is_other)
     }

@@ -15,7 +15,7 @@ use starling_peer::Condition;
 use starling_peer::messages::{
     Comparison, Envelope, KeptHints, Refusal, Request, StartStage, Status, Task, VnodeSet,
 };
-use starling_types::{ERAS_SINCE, NodeId};
+use starling_types::{ERAS_SINCE, NodeId, SHARED_SETTINGS_SINCE};
 
 /// The maximum number of lost keys whose hashes are listed.
 const MAX_NAMED: usize = 100;
@@ -75,6 +75,7 @@ impl Overview {
         let lately = self.runtime.tally.lately();
         let statistics = store.statistics();
         let may_tell = layout.state.features.level() >= ERAS_SINCE;
+        let tells_settings = layout.state.features.level() >= SHARED_SETTINGS_SINCE;
         Status {
             started_ms: self.started_ms,
             disk_bytes: statistics.disk_bytes,
@@ -103,13 +104,14 @@ impl Overview {
             exact: self.exact.troubles(layout),
             members: if may_tell { self.exact.member_reports(layout) } else { Vec::new() },
             unreached: if may_tell { self.unreached(layout) } else { Vec::new() },
-            limits: if may_tell { self.limits() } else { Vec::new() },
+            limits: if may_tell && !tells_settings { self.limits() } else { Vec::new() },
             builds: self.buckets.own_builds(layout),
             files: Vec::new(),
             symptom: *self.runtime.symptom.lock(),
             expired: self.replica.most_expired(),
             history_ages_ms: self.histories.ages_ms(),
             stop: None,
+            settings: if tells_settings { self.runtime.settings.shared() } else { Vec::new() },
         }
     }
 

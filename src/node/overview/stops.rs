@@ -1,4 +1,4 @@
-//! Decides when a node with `shutdown_keeps_quorum` stops.
+//! Orders the stops of nodes with `shutdown_keeps_quorum`. `needed.rs` decides whether a node may stop.
 //!
 //! A node announces that it is stopping, and only then reads the statuses of the others. So of two nodes that try at the
 //! same time, at least one sees the other, and withdraws.
@@ -14,8 +14,8 @@ use crate::view::{ClusterView, NodeState};
 use starling_peer::messages::StopStage;
 use starling_types::{NodeId, STOP_STAGES_SINCE};
 
-/// The longest time for which a silent peer delays a stop. That peer may have just stopped, and not be declared down
-/// yet. The wait is limited, because a restart of this node may end the silence.
+/// The longest wait for the status of a peer that the stop's rule counts on. That peer may have announced its own stop.
+/// The wait is limited, because the silence may be due to this node or its link.
 const SILENCE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The longest random pause after a withdrawal. Without it, two nodes could withdraw for each other in every attempt.
@@ -61,11 +61,6 @@ impl Overview {
         let asked_at = Instant::now();
         let view = self.cluster_view(unready).await.ok()?;
         let own = view.own_entry()?;
-        // A restart may be the remedy for a disk that takes no writes.
-        if own.status.as_ref().is_some_and(|status| !status.takes_writes) {
-            return None;
-        }
-
         let layout = self.layout.get()?;
         let reported = self.all_reported(&layout);
         let stage_of = |id: &NodeId| reported.get(id)?.status.stop;
@@ -75,10 +70,6 @@ impl Overview {
         }
         if let Some(reason) = view.why_needed(own) {
             return Some(reason);
-        }
-        if let Some(id) = running_peers(&view).find(|id| stage_of(id) == Some(StopStage::Stopping))
-        {
-            return Some(format!("{} can't stop while {id} is stopping", own.id));
         }
         if requested_at.elapsed() >= SILENCE_PATIENCE {
             return None;

@@ -1,9 +1,8 @@
 //! Builds the API's cluster-wide views.
 
-use super::copies::Lacking;
 use super::facts::Look;
-use super::files::awaits_repair;
 use super::groups::{self, ReportedGroup};
+use super::needed::StopRule;
 use super::verdict::verdict;
 use super::{ASK_TIMEOUT, Overview, ReportedStatus};
 use crate::layout::Layout;
@@ -27,38 +26,21 @@ impl Overview {
     ) -> Result<ClusterView, OperationError> {
         let layout = self.layout.coordinating()?;
         tokio::join!(biased; self.ask_all(&layout), self.topology.refresh(&layout, ASK_TIMEOUT));
-        let mut view = self.topology.cluster_view()?;
+        let bare = self.topology.cluster_view()?;
         let layout = self.layout.serving()?;
         let reported = self.all_reported(&layout);
-        let incomplete =
-            reported.iter().map(|(id, reported)| (id.clone(), reported.status.incomplete.clone()));
-        let refusing =
-            reported.iter().filter(|(_, reported)| reported.status.refuses_writes.is_some());
-        let refusing = refusing.map(|(id, _)| id.clone()).collect();
-        let damaged = reported.iter().filter(|(_, reported)| awaits_repair(&reported.status));
-        let damaged = damaged.map(|(id, _)| id.clone()).collect();
-        let lacking = Lacking { incomplete: incomplete.collect(), refusing, damaged };
-        let copies = self.copies.of(&layout, lacking);
         let groups = &groups::reported(&layout, &reported);
-        let look = Look {
-            layout: &layout,
-            view: &view,
-            reported: &reported,
-            copies: &copies,
-            groups,
-            unready,
-        };
-        let facts = self.facts(&look);
+        let look = Look { layout: &layout, view: &bare, reported: &reported, groups, unready };
+        let lacking = look.lacking();
+        let copies = self.copies.of(&layout, lacking.clone());
+        let rule = StopRule::new(&look, &lacking, &copies);
+        let facts = self.facts(&look, &copies, &rule);
+        let mut view = bare.clone();
         view.verdict = Some(verdict(&facts));
         view.history = facts.history.clone();
         for node in &mut view.nodes {
-            let is_needed = copies.left.without_quorum > 0
-                || copies.needed.contains(&node.id)
-                || groups.iter().any(|group| group.needs(&node.id))
-                // If two other nodes can't reach each other, each of them may need this node for a quorum.
-                || facts.dead_links.iter().any(|(one, other)| ![one, other].contains(&&node.id));
             let is_listed = is_live(&layout, node);
-            node.may_stop = !is_listed || !is_needed;
+            node.may_stop = !is_listed || rule.may_stop(&node.id);
             node.starting = is_listed && facts.starting.iter().any(|(id, _)| *id == node.id);
             let reported = reported.get(&node.id).filter(|_| is_listed);
             node.tls = reported.and_then(|reported| reported.status.tls);
@@ -73,6 +55,7 @@ impl Overview {
                 ..status_view(reported)
             });
         }
+        explain_stops(&mut view, &rule);
         let mut tables = copies.tables.iter().cloned();
         view.copies = tables.next();
         view.bucket_copies = tables.collect();
@@ -116,6 +99,17 @@ impl Overview {
             TasksView { node: node.clone(), tasks }
         };
         Ok(all.get(node).map(view))
+    }
+}
+
+/// Says of each node that may not stop what its stop waits for.
+fn explain_stops(view: &mut ClusterView, rule: &StopRule<'_>) {
+    for index in 0..view.nodes.len() {
+        let node = &view.nodes[index];
+        if !node.may_stop {
+            let cause = view.unhealthy_beside(node).or_else(|| rule.unreliable_beside(&node.id));
+            view.nodes[index].stop_waits_while = cause;
+        }
     }
 }
 

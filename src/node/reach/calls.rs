@@ -116,7 +116,9 @@ impl Question {
             Self::Other(..) => return None,
         };
         let is_read = match ask {
-            KeyAsk::Read { part: Part::Outline, .. } | KeyAsk::Turn { is_over: true, .. } => {
+            KeyAsk::MergeFromReserve { .. }
+            | KeyAsk::Read { part: Part::Outline, .. }
+            | KeyAsk::Turn { is_over: true, .. } => {
                 return None;
             }
             KeyAsk::Read { .. } | KeyAsk::Turn { .. } | KeyAsk::LoneTurn { .. } => true,

@@ -140,7 +140,7 @@ impl Replica {
             return (Vec::new(), Committing::default());
         }
         // A hanging disk may never release the locks.
-        if terms.when_full == WhenFull::RefusedIfItWrites && self.disk.failure().is_some() {
+        if terms.when_full != WhenFull::Done && self.disk.failure().is_some() {
             return refuse_all(count, &Refusal::NotServing);
         }
         let keys: Vec<&[u8]> = edits.iter().map(|(place, _)| &place.key()[..]).collect();
@@ -315,7 +315,9 @@ impl Replica {
         }
         match terms.when_full {
             WhenFull::Done => Ok(()),
-            WhenFull::RefusedIfItWrites => self.disk.refuse_while_failing(),
+            WhenFull::RefusedIfItWrites | WhenFull::TakenFromReserve => {
+                self.disk.refuse_while_failing()
+            }
         }
     }
 

@@ -102,6 +102,8 @@ pub enum WhenFull {
     /// nothing succeeds. So a full node can still confirm records that it already has, and the senders can drop their
     /// copies.
     RefusedIfItWrites,
+    /// Like [`Self::RefusedIfItWrites`], but values may use the reserved space too.
+    TakenFromReserve,
 }
 
 /// The conditions and options of a change.

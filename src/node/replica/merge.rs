@@ -76,7 +76,8 @@ impl Replica {
         deadline: Instant,
     ) -> Result<(), Refusal> {
         self.refuse_misplaced(at, place)?;
-        let mut merged = self.merge_many(at, vec![(place.clone(), carried)], from, deadline).await;
+        let terms = ChangeOptions::for_clients(*at, deadline);
+        let mut merged = self.merge_many(vec![(place.clone(), carried)], from, &terms).await;
         merged.swap_remove(0).1.map(drop)
     }
 
@@ -158,13 +159,12 @@ impl Replica {
         self.runtime.tasks.in_foreground(merging).await
     }
 
-    /// Merges records for clients that wait, as a rule in one batch. Their places are those of the epoch `at`.
+    /// Merges records for clients that wait, as a rule in one batch. Their places are those of the epoch in `terms`.
     pub async fn merge_many(
         self: &Arc<Self>,
-        at: &StateStamp,
         records: Vec<(Place, Carried)>,
         from: &NodeId,
-        deadline: Instant,
+        terms: &ChangeOptions,
     ) -> Merged {
         let mut edits: Vec<Arriving> =
             records.into_iter().map(|(place, carried)| (place, self.received(carried))).collect();
@@ -183,13 +183,12 @@ impl Replica {
         }
         // Read from disk before the locks are taken, so that others don't wait for it.
         warm_with_rows(self, edits.iter().map(|(place, _)| place)).await;
-        let terms = ChangeOptions::for_clients(*at, deadline);
         let keys = edits.iter().map(|(place, _)| &place.key()[..]);
         // A hanging disk may never release the locks.
         if self.locks.is_any_locked(keys) && self.disk.failure().is_none() {
-            return Box::pin(self.merge_around_locks(edits, &terms)).await;
+            return Box::pin(self.merge_around_locks(edits, terms)).await;
         }
-        self.merge_together(edits, &terms).await
+        self.merge_together(edits, terms).await
     }
 
     /// Merges the free keys at once, and each locked key on its own. Otherwise all batches that share a busy key would

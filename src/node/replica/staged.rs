@@ -148,7 +148,9 @@ impl Replica {
         match (terms.when_full, &staged.act) {
             (WhenFull::Done, _) | (_, Act::Nothing) => {}
             _ if pass.takes_writes => {}
-            _ if staged.stores_a_value() => self.disk.refuse_writes()?,
+            (WhenFull::RefusedIfItWrites, _) if staged.stores_a_value() => {
+                self.disk.refuse_writes()?
+            }
             _ => self.disk.refuse_deletions()?,
         }
         Ok(staged)

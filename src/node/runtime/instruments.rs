@@ -161,6 +161,8 @@ pub enum PlantedBug {
     ReceiptsAgeByWallClock,
     /// A read-only atomic batch is handled like a write: it goes through the Raft log, and is remembered for retries.
     ReadsKeepReceipts,
+    /// A clock is outvoted only if it is wrong by more than five seconds.
+    SecondsOfSkewTolerated,
     /// A bucket that is being dropped takes other replicas' records.
     MergesNotRefused,
     /// A bucket's drop is abandoned if a node is unreachable.
@@ -213,6 +215,10 @@ pub enum PlantedBug {
     UnbuiltCounts,
     /// A vnode with a key in quarantine counts towards an index query's quorum.
     QuarantineCounts,
+    /// A unique index that is being built compares a write only with the keys that it has so far.
+    UnbuiltIndexTrusted,
+    /// A unique index is dropped as soon as its successor is declared.
+    FormerIndexDropped,
     /// An index query reads only one replica of each partition, instead of a majority.
     OneReplicaQueried,
     /// While a transition switches replicas, an index query needs only a majority of the old ones, not of the new ones
@@ -319,6 +325,12 @@ pub enum PlantedBug {
     DeletedAfterAnswer,
     /// A restored disk keeps its vnodes although a bucket may have been purged under another `n` meanwhile.
     MissedTransitionsIgnored,
+    /// A write is minted although too few of its replicas have room.
+    FullReplicasCounted,
+    /// A read fails if full replicas refuse its repair, although they could serve it.
+    FullReplicasAwaited,
+    /// A full disk takes writes again as soon as its free space is above the floor.
+    FullWithoutMargin,
     /// A slow node steps aside although the others are as slow.
     SickWithoutComparison,
     /// A sick node goes on minting the writes of its own clients.
@@ -384,7 +396,10 @@ impl PlantedBug {
     ];
 
     /// The bugs that only the scripted scenarios (plots) with an exact bucket trigger.
-    pub const OF_EXACT_PLOTS: [Self; 9] = [
+    pub const OF_EXACT_PLOTS: [Self; 13] = [
+        Self::FullReplicasCounted,
+        Self::FullReplicasAwaited,
+        Self::FullWithoutMargin,
         Self::ConsentAssumed,
         Self::CutLogCountsAsDamage,
         Self::FounderAcknowledgesAlone,
@@ -394,6 +409,7 @@ impl PlantedBug {
         Self::ClosedBucketRead,
         Self::ReceiptsAgeByWallClock,
         Self::ReadsKeepReceipts,
+        Self::SecondsOfSkewTolerated,
     ];
 
     /// The bugs that affect only runs with a document bucket.
@@ -401,6 +417,9 @@ impl PlantedBug {
 
     /// The bugs that runs with an index trigger. Node tests cover the other index bugs.
     pub const OF_INDEXES: [Self; 2] = [Self::UnbuiltCounts, Self::OneReplicaQueried];
+
+    /// The bugs that the changes of unique indexes trigger.
+    pub const OF_UNIQUE_INDEXES: [Self; 2] = [Self::UnbuiltIndexTrusted, Self::FormerIndexDropped];
 
     /// The bugs that runs with sessions trigger. Node tests cover the other session bugs.
     pub const OF_SESSIONS: [Self; 5] = [

@@ -120,7 +120,7 @@ impl Runtime {
             settings,
             opened,
             clock,
-            peer_clocks: PeerClocks::default(),
+            peer_clocks: PeerClocks::new(&instruments),
             random,
             admin,
             metrics,

@@ -4,103 +4,185 @@
 //! Some responses carry their sender's wall clock. Each reading is kept as an offset from this node's steady clock, so a
 //! jump of the own wall clock is outvoted at once. A node that is down keeps its vote: it can't outvote anybody alone.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::instruments::{Instruments, PlantedBug};
 use crate::runtime::Runtime;
+use starling_protocol::causality::MAX_DRIFT_MS;
 use starling_types::DataIncarnation;
 
-/// The own clock counts as right if it is this near to most others.
-const TOLERANCE_MS: i64 = 5_000;
+/// The own clock counts as right if it may be this near to most others. Nodes follow each other's stamps just as far.
+const TOLERANCE_MS: i64 = MAX_DRIFT_MS.cast_signed();
 
-/// A reading is wrong by up to half of its round trip. Slower ones could outvote a right clock.
+/// Slower readings are ignored. This bounds the error of the time that an outvoted node uses.
 const SLOWEST_READING: Duration = Duration::from_secs(3);
+
+/// Two clocks drift apart by at most this much, even while NTP slews both.
+const DRIFT_MS_PER_SECOND: i64 = 1;
 
 /// An older reading is due to be repeated.
 const RECENT: Duration = Duration::from_secs(30);
 
-#[derive(Default)]
-pub struct PeerClocks(Mutex<Readings>);
+pub struct PeerClocks(Mutex<Vote>);
 
+/// A wall clock minus this node's steady clock. The true value lies between the bounds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct ClockOffset {
+    earliest_ms: i64,
+    likely_ms: i64,
+    latest_ms: i64,
+}
+
+impl ClockOffset {
+    const fn between(earliest_ms: i64, latest_ms: i64) -> Self {
+        Self { earliest_ms, likely_ms: earliest_ms.midpoint(latest_ms), latest_ms }
+    }
+
+    const fn exact(ms: i64) -> Self {
+        Self::between(ms, ms)
+    }
+
+    /// A lower bound on how far this clock is ahead of the other one.
+    const fn lead_ms(self, other: Self) -> i64 {
+        self.earliest_ms - other.latest_ms
+    }
+
+    fn clamp(self, below: Self, above: Self) -> Self {
+        Self {
+            earliest_ms: self.earliest_ms.clamp(below.earliest_ms, above.earliest_ms),
+            likely_ms: self.likely_ms.clamp(below.likely_ms, above.likely_ms),
+            latest_ms: self.latest_ms.clamp(below.latest_ms, above.latest_ms),
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
 struct Reading {
-    /// The peer's wall clock minus this node's steady clock.
-    offset_ms: i64,
+    offset: ClockOffset,
     /// The steady time of the last call.
     at: Duration,
 }
 
-#[derive(Default)]
-struct Readings {
-    by_peer: BTreeMap<DataIncarnation, Reading>,
-    /// The offsets in ascending order.
-    sorted_ms: Vec<i64>,
+impl Reading {
+    /// Narrows this reading by an older one, so that a slow response does not make a wrong clock look right. If the two
+    /// contradict each other, the peer's clock was set.
+    fn narrowed_by(self, older: Self) -> Self {
+        // Whole seconds add up to the right age, however often a peer is read.
+        let age_s = self.at.as_secs().saturating_sub(older.at.as_secs());
+        let drift_ms = age_s.cast_signed() * DRIFT_MS_PER_SECOND;
+        let earliest_ms = self.offset.earliest_ms.max(older.offset.earliest_ms - drift_ms);
+        let latest_ms = self.offset.latest_ms.min(older.offset.latest_ms + drift_ms);
+        if earliest_ms > latest_ms {
+            return self;
+        }
+        Self { offset: ClockOffset::between(earliest_ms, latest_ms), ..self }
+    }
 }
 
-impl Readings {
-    fn sort(&mut self) {
-        self.sorted_ms.clear();
-        self.sorted_ms.extend(self.by_peer.values().map(|reading| reading.offset_ms));
-        self.sorted_ms.sort_unstable();
+struct Vote {
+    tolerance_ms: i64,
+    by_peer: BTreeMap<DataIncarnation, Reading>,
+    /// The offsets of the earliest peer's clock, the second earliest, and so on.
+    ranked: Vec<ClockOffset>,
+    is_outvoted: bool,
+    /// The last result of [`PeerClocks::reached_ms`].
+    reached_ms: u64,
+}
+
+impl Vote {
+    /// Sorts each bound on its own. Otherwise a precise reading could lend its bounds to the vote of a vague one.
+    fn rank(&mut self) {
+        let sorted = |field: fn(ClockOffset) -> i64| {
+            let mut all = Vec::from_iter(self.by_peer.values().map(|it| field(it.offset)));
+            all.sort_unstable();
+            all
+        };
+        let earliest = sorted(|it| it.earliest_ms);
+        let likely = sorted(|it| it.likely_ms);
+        let latest = sorted(|it| it.latest_ms);
+        let offset = |rank: usize| ClockOffset {
+            earliest_ms: earliest[rank],
+            likely_ms: likely[rank],
+            latest_ms: latest[rank],
+        };
+        self.ranked = (0..likely.len()).map(offset).collect();
     }
 
     /// How many clocks are a majority. This node's counts too.
     fn majority(&self) -> usize {
-        self.sorted_ms.len().div_ceil(2) + 1
+        self.ranked.len().div_ceil(2) + 1
     }
 
     /// The median, if a majority is far from the own offset on one side.
-    fn outvoting(&self, own_ms: i64) -> Option<i64> {
-        let spare = self.sorted_ms.len().checked_sub(self.majority())?;
-        let earliest_ms = self.sorted_ms[spare];
-        let latest_ms = self.sorted_ms[self.majority() - 1];
-        if own_ms < earliest_ms - TOLERANCE_MS {
-            Some(earliest_ms)
+    fn outvoting(&self, own: ClockOffset) -> Option<ClockOffset> {
+        let spare = self.ranked.len().checked_sub(self.majority())?;
+        let earlier = self.ranked[spare];
+        let later = self.ranked[self.majority() - 1];
+        // With one limit for both directions, a clock near it would flap.
+        let limit_ms = if self.is_outvoted { self.tolerance_ms / 2 } else { self.tolerance_ms };
+        if earlier.lead_ms(own) > limit_ms {
+            Some(earlier)
         } else {
-            (own_ms > latest_ms + TOLERANCE_MS).then_some(latest_ms)
+            (own.lead_ms(later) > limit_ms).then_some(later)
         }
     }
 
     /// The distance between the two medians of an even number of clocks, if it is large.
-    fn tie_ms(&self, own_ms: i64) -> u64 {
-        let sorted = &self.sorted_ms;
-        if sorted.len().is_multiple_of(2) {
+    fn tie_ms(&self, own: ClockOffset) -> u64 {
+        let ranked = &self.ranked;
+        if ranked.len().is_multiple_of(2) {
             return 0;
         }
-        let middle = sorted.len() / 2;
-        let below_ms = middle.checked_sub(1).map_or(i64::MIN, |at| sorted[at]);
-        let above_ms = sorted.get(middle + 1).copied().unwrap_or(i64::MAX);
-        let tie_ms = own_ms.clamp(below_ms, above_ms).abs_diff(sorted[middle]);
-        if tie_ms > TOLERANCE_MS.unsigned_abs() { tie_ms } else { 0 }
+        let middle = ranked.len() / 2;
+        let one = ranked[middle];
+        let other = match middle {
+            0 => own,
+            _ => own.clamp(ranked[middle - 1], ranked[middle + 1]),
+        };
+        let is_tie = one.lead_ms(other).max(other.lead_ms(one)) > self.tolerance_ms;
+        if is_tie { one.likely_ms.abs_diff(other.likely_ms) } else { 0 }
     }
 
     /// The latest offset that enough peers have reached to be a majority with this node.
-    fn reached(&self) -> Option<i64> {
-        self.sorted_ms.get(self.sorted_ms.len() + 1 - self.majority()).copied()
+    fn reached(&self) -> Option<ClockOffset> {
+        self.ranked.get(self.ranked.len() + 1 - self.majority()).copied()
     }
 }
 
 impl PeerClocks {
+    pub(super) fn new(instruments: &Instruments) -> Self {
+        let is_planted = instruments.has(PlantedBug::SecondsOfSkewTolerated);
+        Self(Mutex::new(Vote {
+            tolerance_ms: if is_planted { 5_000 } else { TOLERANCE_MS },
+            by_peer: BTreeMap::new(),
+            ranked: Vec::new(),
+            is_outvoted: false,
+            reached_ms: 0,
+        }))
+    }
+
     /// Notes a peer's wall clock. `call` spans the call that has read it, on the steady clock.
     pub fn note(&self, peer: DataIncarnation, wall_ms: u64, call: RangeInclusive<Duration>) {
-        let round_trip = call.end().saturating_sub(*call.start());
-        if round_trip > SLOWEST_READING {
+        if call.end().saturating_sub(*call.start()) > SLOWEST_READING {
             return;
         }
-        let offset_ms = offset_ms(wall_ms, *call.start() + round_trip / 2);
-        let mut readings = self.0.lock();
-        // A reading within its own error is no news. Otherwise an outvoted node's time would jitter.
-        let error_ms = round_trip.as_millis() as u64 / 2 + 1;
-        match readings.by_peer.get_mut(&peer) {
-            Some(known) if known.offset_ms.abs_diff(offset_ms) <= error_ms => {
-                known.at = *call.end()
-            }
-            _ => {
-                readings.by_peer.insert(peer, Reading { offset_ms, at: *call.end() });
-                readings.sort();
-            }
+        // The peer may have read its clock at any moment of the call. Both clocks are rounded down.
+        let earliest_ms = offset_ms(wall_ms, *call.end()) - 1;
+        let latest_ms = offset_ms(wall_ms, *call.start()) + 1;
+        let new = Reading { offset: ClockOffset::between(earliest_ms, latest_ms), at: *call.end() };
+        let mut vote = self.0.lock();
+        let known = vote.by_peer.get(&peer).copied();
+        let reading = known.map_or(new, |known| new.narrowed_by(known));
+        vote.by_peer.insert(peer, reading);
+        if known.is_none_or(|known| known.offset != reading.offset) {
+            vote.rank();
         }
     }
 
@@ -110,25 +192,30 @@ impl PeerClocks {
 
     /// Forgets the nodes that have left the cluster.
     pub fn retain(&self, is_member: impl Fn(DataIncarnation) -> bool) {
-        let mut readings = self.0.lock();
-        readings.by_peer.retain(|peer, _| is_member(*peer));
-        readings.sort();
+        let mut vote = self.0.lock();
+        vote.by_peer.retain(|peer, _| is_member(*peer));
+        vote.rank();
     }
 
     /// The time of most nodes, if they outvote this wall time.
     fn outvoting_ms(&self, wall_ms: u64, steady: Duration) -> Option<u64> {
-        let median_ms = self.0.lock().outvoting(offset_ms(wall_ms, steady))?;
-        Some(time_ms(median_ms, steady))
+        let mut vote = self.0.lock();
+        let median = vote.outvoting(ClockOffset::exact(offset_ms(wall_ms, steady)));
+        vote.is_outvoted = median.is_some();
+        Some(time_ms(median?.likely_ms, steady))
     }
 
-    /// `now_ms`, or an earlier time if most clocks are still far from it.
+    /// `now_ms`, or an earlier time if most clocks are still far from it. Within the tolerance, the result stands still
+    /// instead of going back. Otherwise expired values would return as a clock drifts across the limit.
     pub(super) fn reached_ms(&self, now_ms: u64, steady: Duration) -> u64 {
-        match self.0.lock().reached() {
-            Some(reached_ms) if offset_ms(now_ms, steady) > reached_ms + TOLERANCE_MS => {
-                time_ms(reached_ms, steady)
-            }
-            _ => now_ms,
-        }
+        let mut vote = self.0.lock();
+        let Some(reached) = vote.reached() else { return now_ms };
+        let theirs_ms = time_ms(reached.likely_ms, steady);
+        let margin_ms = (reached.latest_ms + vote.tolerance_ms).abs_diff(reached.likely_ms);
+        let limit_ms = now_ms.min(theirs_ms) + margin_ms;
+        let now_ms = if now_ms > limit_ms { theirs_ms } else { now_ms };
+        vote.reached_ms = vote.reached_ms.clamp(now_ms, limit_ms);
+        vote.reached_ms
     }
 }
 
@@ -154,57 +241,12 @@ impl Runtime {
     /// How far the later side of a tie is ahead of [`Runtime::shared_ms`]; 0 without a tie. A new value lives this much
     /// longer, so that it expires early by neither side's clock.
     pub fn tie_ms(&self) -> u64 {
-        let steady = self.clock.steady();
-        self.peer_clocks.0.lock().tie_ms(offset_ms(self.clock.wall_ms(), steady))
+        let own_ms = offset_ms(self.clock.wall_ms(), self.clock.steady());
+        self.peer_clocks.0.lock().tie_ms(ClockOffset::exact(own_ms))
     }
 
     /// The time by which this replica lets values be destroyed. Its own clock counts even if it is outvoted.
     pub fn cautious_ms(&self) -> u64 {
         self.shared_ms().min(self.clock.wall_ms())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::collection::vec;
-    use proptest::prelude::*;
-
-    use super::*;
-
-    const STEADY: Duration = Duration::from_secs(1_000);
-    const HOUR_MS: u64 = 3_600_000;
-
-    fn peer(number: usize) -> DataIncarnation {
-        DataIncarnation::new(number as u128 + 1)
-    }
-
-    proptest! {
-        #[test]
-        fn only_a_majority_outvotes_a_clock_or_lets_it_remove(own in 1..6_u64, peers in vec(1..6_u64, 0..7)) {
-            let clocks = PeerClocks::default();
-            for (number, hour) in peers.iter().enumerate() {
-                clocks.note(peer(number), hour * HOUR_MS, STEADY..=STEADY);
-            }
-            let mut all = [&peers[..], &[own]].concat();
-            all.sort_unstable();
-            let medians = all[(all.len() - 1) / 2]..=all[all.len() / 2];
-            let nearest = own.clamp(*medians.start(), *medians.end());
-            let outvoting = clocks.outvoting_ms(own * HOUR_MS, STEADY);
-            prop_assert_eq!(outvoting, (nearest != own).then_some(nearest * HOUR_MS));
-            let tie_ms = clocks.0.lock().tie_ms(offset_ms(own * HOUR_MS, STEADY));
-            prop_assert_eq!(tie_ms, (medians.end() - medians.start()) * HOUR_MS);
-            let reached_ms = clocks.reached_ms(own * HOUR_MS, STEADY);
-            prop_assert_eq!(reached_ms, own.min(*medians.start()) * HOUR_MS);
-        }
-    }
-
-    #[test]
-    fn a_slow_response_outvotes_nothing() {
-        let clocks = PeerClocks::default();
-        let later = STEADY + Duration::from_secs(60);
-        for number in 0..2 {
-            clocks.note(peer(number), HOUR_MS, STEADY..=later);
-        }
-        assert_eq!(clocks.outvoting_ms(HOUR_MS + 60_000, later), None);
     }
 }

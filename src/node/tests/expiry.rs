@@ -264,6 +264,43 @@ async fn a_ttl_is_kept_inherited_from_the_bucket_or_overridden() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn with_lww_a_kept_expiry_is_that_of_the_winner() {
+    let world = three().await;
+    let change = BucketChange { resolve: Some(Resolve::Lww), ..BucketChange::default() };
+    let bucket = Bucket::new("b").expect("valid");
+    world.member(1).node.change_bucket(bucket, Some(change)).await.expect("it fits");
+    for (hidden, shown) in [("none", "60s"), ("1h", "60s"), ("60s", "none")] {
+        let key = path("b", hidden);
+        let first = world.put(1, &key, "first").ok().await;
+        world.put(1, &key, "hidden").context(&first.context).ttl(hidden).ok().await;
+        let winner = world.put(1, &key, "shown").context(&first.context).ttl(shown).ok().await;
+        let kept = world.put(2, &key, "kept").ttl("keep").ok().await;
+        assert_eq!(kept.expires_ms, winner.expires_ms, "{shown} beside {hidden}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_writes_with_one_context_both_keep_the_expiry() {
+    for resolve in [Resolve::Lww, Resolve::Siblings] {
+        let world = three().await;
+        let key = path("b", "k");
+        let change = BucketChange { resolve: Some(resolve), ..BucketChange::default() };
+        world
+            .member(1)
+            .node
+            .change_bucket(key.bucket.clone(), Some(change))
+            .await
+            .expect("it fits");
+        let first = world.put(1, &key, "first").ttl("1h").ok().await;
+        for through in 1..=2 {
+            let kept =
+                world.put(through, &key, "next").context(&first.context).ttl("keep").ok().await;
+            assert_eq!(kept.expires_ms, first.expires_ms, "{resolve:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_that_holds_no_replica_passes_the_ttl_on() {
     let world = World::new(5).started().await;
     world.settle().await;

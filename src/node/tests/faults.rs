@@ -283,9 +283,15 @@ async fn a_full_node_forwards_its_writes_to_other_replicas() {
     }
     world.member(2).store.leave_free(Some(0));
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let error = world.put(3, &path("b", "lone"), "v").send().await.unwrap_err().to_string();
-    let named = ["node-1, node-2", "node-2, node-1"].map(|it| format!("disks of {it} are full"));
-    assert!(named.iter().any(|text| error.contains(text)), "{error}");
+    let lone = path("b", "lone");
+    let refused = world.put(3, &lone, "v").send().await;
+    assert!(
+        matches!(&refused, Err(OperationError::DiskFull { node }) if *node != id(3)),
+        "{refused:?}"
+    );
+    assert!(world.stored(3, &lone).is_none());
+    world.put(3, &lone, "v").level(Level::One).ok().await;
+    assert!(world.values(3, &lone).await.is_empty(), "a quorum read goes on without it");
     world.member(3).store.leave_free(Some(0));
     tokio::time::sleep(Duration::from_secs(1)).await;
     let refused = world.put(1, &path("b", "k"), "v").send().await;

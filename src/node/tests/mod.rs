@@ -47,6 +47,7 @@ mod replacing;
 mod round_trips;
 mod rounds;
 mod sessions;
+mod settings;
 mod sick_nodes;
 mod sites;
 mod skipping;

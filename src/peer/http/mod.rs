@@ -25,7 +25,6 @@ mod breaker;
 mod client;
 mod connection;
 mod dial;
-#[doc(hidden)]
 pub mod frame;
 mod line;
 mod link;
@@ -39,7 +38,6 @@ mod proof;
 mod session;
 mod socket;
 mod statistics;
-#[doc(hidden)]
 pub mod upgrade;
 mod wire;
 

@@ -47,6 +47,8 @@ pub enum KeyAsk {
     LoneTurn { path: KeyPath, table: ReplicationFactor },
     /// Like [`KeyAsk::Mint`], with heads that can spare the minter its read. Since version 16.
     MintAfterRead(Box<ExtendedMint>, Box<ProbedHeads>),
+    /// Like [`KeyAsk::Merge`], for a read that fails without it. A full disk takes it from its reserve. Since version 17.
+    MergeFromReserve { path: KeyPath, table: ReplicationFactor, record: Carried },
 }
 
 /// A successful response to a [`KeyRequest`]. Each variant means the same as the [`Answer`] of its name.
@@ -83,6 +85,10 @@ impl Bundle {
         ids
     }
 
+    pub(super) fn uses_reserve(&self) -> bool {
+        matches!(self.requests[..], [KeyRequest { ask: KeyAsk::MergeFromReserve { .. }, .. }])
+    }
+
     /// Whether it asks for stored data. The requests of one step either all do, or none does.
     pub fn is_read(&self) -> bool {
         matches!(self.name(), "read" | "turn")
@@ -93,7 +99,7 @@ impl Bundle {
         match self.requests.first().map(|request| &request.ask) {
             Some(KeyAsk::Read { .. }) | None => "read",
             Some(KeyAsk::Turn { .. } | KeyAsk::LoneTurn { .. }) => "turn",
-            Some(KeyAsk::Merge { .. }) => "merge",
+            Some(KeyAsk::Merge { .. } | KeyAsk::MergeFromReserve { .. }) => "merge",
             Some(KeyAsk::Mint(_) | KeyAsk::MintAsLastResort(_) | KeyAsk::MintAfterRead(..)) => {
                 "write"
             }
@@ -108,7 +114,9 @@ impl KeyAsk {
             Self::Read { path, .. } | Self::Turn { path, .. } | Self::LoneTurn { path, .. } => {
                 (path, 0)
             }
-            Self::Merge { path, record, .. } => (path, record.record.len()),
+            Self::Merge { path, record, .. } | Self::MergeFromReserve { path, record, .. } => {
+                (path, record.record.len())
+            }
             Self::Mint(extended) | Self::MintAsLastResort(extended) => {
                 (&extended.mint.write.mutation.path, extended.length())
             }

@@ -151,6 +151,7 @@ impl Versioned for Request {
             | Self::Sizes(..)
             | Self::PullNotes
             | Self::Purge { order: PurgeOrder::Holds(_), .. } => 14,
+            Self::Bundle(bundle) if bundle.uses_reserve() => 17,
             Self::AllNotes
             | Self::Bundle(_)
             | Self::AcceptDelta(_)
@@ -165,6 +166,7 @@ impl Versioned for Request {
             | Self::KeysOfParts(..)
             | Self::DigestsOfOtherLeaves { .. }
             | Self::PageOfOtherRecords { .. } => 15,
+            Self::Health(super::HealthAsk::Room(_)) => 17,
             Self::Health(_)
             | Self::CensusWithExpired(_)
             | Self::Purge {

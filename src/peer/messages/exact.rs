@@ -147,7 +147,7 @@ pub enum ExactAnswer {
     Undecided,
     /// Nothing was done: the bucket takes no writes while `exact` or `group_by` is being changed.
     Closed,
-    /// Nothing was done: the leader's disk is nearly full.
+    /// Nothing was done: the leader's disk is nearly full, or too many of the others are.
     DiskFull,
     /// Takes the place of [`Self::Ended`], and says how many disks have the transaction. Since version 14.
     Stored(TransactionOutcome, Acks),

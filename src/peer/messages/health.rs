@@ -51,6 +51,15 @@ pub struct Symptom {
     pub others: Duration,
 }
 
+/// The writes that a disk has room for, the most first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum DiskRoom {
+    #[default]
+    ForValues,
+    ForDeletions,
+    ForNothing,
+}
+
 /// A request about health.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum HealthAsk {
@@ -60,6 +69,8 @@ pub enum HealthAsk {
     Delay(Resource),
     /// Tells the sender's notice. The receiver responds once the writes that it has minted before have their outcomes.
     Tell(HealthNotice),
+    /// Tells what the sender's disk has room for. Since version 17.
+    Room(DiskRoom),
 }
 
 /// The response to a [`HealthAsk`].

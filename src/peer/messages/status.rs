@@ -68,7 +68,7 @@ pub struct Status {
     pub members: Vec<MemberReport>,
     /// Peers that count as up, but that this node can't reach. Empty below feature level 3.
     pub unreached: Vec<NodeId>,
-    /// The names and values of the settings that limit what clients may store. Empty below feature level 3.
+    /// The names and values of the settings that limit what clients may store. Only at feature levels 3 to 5.
     pub limits: Vec<(String, u64)>,
     /// The states of the node's indexes.
     pub builds: Vec<super::BuildReport>,
@@ -82,6 +82,8 @@ pub struct Status {
     pub history_ages_ms: Vec<(Bucket, u64)>,
     /// Set once a node with `shutdown_keeps_quorum` has got SIGTERM. `None` below feature level 5.
     pub stop: Option<StopStage>,
+    /// The names and values of the settings that should be equal on all nodes. Empty below feature level 6.
+    pub settings: Vec<(String, String)>,
 }
 
 /// The progress of a stop that must not cost a quorum.
@@ -240,6 +242,7 @@ impl From<Tagged> for Status {
             expired: fields.get(62),
             history_ages_ms: fields.get(63).unwrap_or_default(),
             stop: fields.get(64),
+            settings: fields.get(70).unwrap_or_default(),
         }
     }
 }
@@ -312,6 +315,9 @@ impl From<Status> for Tagged {
         }
         if let Some(stop) = &status.stop {
             fields.set(64, stop);
+        }
+        if !status.settings.is_empty() {
+            fields.set(70, &status.settings);
         }
         fields
     }

@@ -4,14 +4,17 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{
-    Aside, Envelope, ExactAsk, ExactQuery, Gossip, Mark, PastBoot, QueriedKeys, Refusal, Reply,
-    Request, Unsayable, UpgradeAsk, Versioned, decode, decode_with, encode, encode_with,
+    Answer, Aside, Envelope, ExactAsk, ExactQuery, Gossip, Mark, PastBoot, QueriedKeys, Refusal,
+    Reply, Request, Unsayable, UpgradeAsk, Versioned, decode, decode_with, encode, encode_with,
 };
 use starling_protocol::tagged::Tagged;
 use starling_types::{BootNumber, DataIncarnation, MessageVersions, NodeId, Release, TraceParent};
 
 /// Messages captured between nodes of release 0.1.0. Each line has a message's kind and its bytes in hex.
 const SENT: &str = include_str!("../../../tests/fixtures/0.1.0/messages.txt");
+
+/// The same for release 0.6.0, which speaks version 16.
+const SENT_IN_16: &str = include_str!("../../../tests/fixtures/0.6.0/messages.txt");
 
 const SPOKEN: MessageVersions = Release::THIS.messages;
 
@@ -46,6 +49,31 @@ fn the_first_release_is_understood_and_answered_byte_for_byte() {
             "gossip" => assert_comes_back::<Gossip>(&bytes, line),
             other => panic!("unknown message kind {other}"),
         }
+    }
+}
+
+/// Decodes a message and its metadata, and encodes them again in version 16.
+fn encoded_again<T: Serialize + DeserializeOwned + Versioned>(bytes: &[u8]) -> Vec<u8> {
+    let (message, aside) = decode_with::<T>(bytes, SPOKEN).expect("decodes");
+    encode_with(&message, 16, aside).expect("encodes").to_vec()
+}
+
+#[test]
+fn messages_of_version_16_keep_their_bytes() {
+    for line in SENT_IN_16.lines() {
+        let (kind, digits) = line.split_once(' ').expect("two words");
+        let bytes = bytes_of(digits);
+        let again = match kind {
+            "request" => encoded_again::<Envelope>(&bytes),
+            // A status has tagged fields, and later releases add more.
+            "answer" if matches!(decode(&bytes, SPOKEN), Ok(Reply::Ok(Answer::Status(_)))) => {
+                continue;
+            }
+            "answer" => encoded_again::<Reply>(&bytes),
+            "gossip" => encoded_again::<Gossip>(&bytes),
+            other => panic!("unknown message kind {other}"),
+        };
+        assert_eq!(again, bytes, "{line}");
     }
 }
 

@@ -29,7 +29,8 @@ impl KeyAsk {
             Self::Read { path, table, part } => Request::Read { path, table, part, hinted: false },
             Self::Turn { path, table, is_over } => Request::Turn { path, table, is_over },
             Self::LoneTurn { path, table } => Request::Turn { path, table, is_over: false },
-            Self::Merge { path, table, record } => {
+            Self::Merge { path, table, record }
+            | Self::MergeFromReserve { path, table, record } => {
                 Request::Merge { path, table, record, answers: false }
             }
             Self::Mint(extended)

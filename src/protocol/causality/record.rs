@@ -67,7 +67,6 @@ impl Survivors<Version> {
     }
 
     /// Only a planted bug of the simulator calls this.
-    #[doc(hidden)]
     pub fn forget_receipts(&mut self) {
         self.receipts = <_>::default();
     }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::receipts::Intent;
 use super::survivors::{Entry, Survivors};
 use super::version::{Origin, Version, VersionHead};
+use super::{Context, Summary};
 
 /// How a bucket presents concurrent versions to readers. Replicas merge in the same way with either setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
@@ -94,6 +95,20 @@ impl Survivors<Version> {
             || intent(one).is_some_and(|mine| Some(mine) == intent(other))
             || (are_alike
                 && !hides_an_update((one.head(), intent(one)), (other.head(), intent(other))))
+    }
+}
+
+impl Resolve {
+    /// The versions whose expiry a write can keep, if it has seen `seen`. With siblings, those are the ones that it
+    /// replaces. If other writes have replaced them first, it continues those.
+    pub fn continued(self, known: &Summary, seen: &Context) -> Vec<VersionHead> {
+        let replaced: Vec<VersionHead> =
+            known.heads().filter(|head| seen.contains(head.dot)).collect();
+        match self {
+            Self::Lww => known.winner().copied().into_iter().collect(),
+            Self::Siblings if replaced.is_empty() && !seen.is_empty() => known.heads().collect(),
+            Self::Siblings => replaced,
+        }
     }
 }
 

@@ -249,7 +249,6 @@ pub fn confirmed(state: &ClusterState, revision: u64) -> Result<ClusterState, Ch
 
 /// Cancels the running drop. Used only by a planted bug. It is unsafe: some nodes may have deleted the bucket already,
 /// leaving only stale replicas.
-#[doc(hidden)]
 pub fn abandoned(state: &ClusterState) -> ClusterState {
     let mut next = state.next();
     next.features.change_drops(|drops| drops.running = None);

@@ -11,7 +11,7 @@ use super::declared::{DECLARED, DECLARED_ONLY, USED_NAMES, UsedNames};
 use super::drops::{DROPS, Drops};
 use super::feeds::FEEDS;
 use super::guard::{GUARD, Guard};
-use super::indexes::INDEXES;
+use super::indexes::{FORMER_INDEXES, INDEXES};
 use super::limits::LIMITS;
 use super::per_bucket::{BucketField, PerBucket};
 use super::site_history::{SITE_HISTORY, SiteHistory};
@@ -69,6 +69,7 @@ pub struct Features {
     orders: PerBucket<GroupOrders>,
     pub(super) documents: PerBucket<()>,
     pub(super) indexes: PerBucket<Arc<[DeclaredIndex]>>,
+    pub(super) former_indexes: PerBucket<Arc<[DeclaredIndex]>>,
     pub(super) limits: PerBucket<Limits>,
     pub(super) declared: PerBucket<()>,
     pub(super) tokens: Arc<Tokens>,
@@ -92,6 +93,7 @@ macro_rules! bucket_fields {
             (GROUP_ORDERS, $($features)+.orders),
             (DOCUMENTS, $($features)+.documents),
             (INDEXES, $($features)+.indexes),
+            (FORMER_INDEXES, $($features)+.former_indexes),
             (LIMITS, $($features)+.limits),
             (DECLARED, $($features)+.declared),
         ]
@@ -181,7 +183,7 @@ impl Features {
         Some(())
     }
 
-    fn bucket_fields(&self) -> [(u32, &dyn BucketField); 10] {
+    fn bucket_fields(&self) -> [(u32, &dyn BucketField); 11] {
         bucket_fields!(&self)
     }
 
@@ -190,7 +192,7 @@ impl Features {
     }
 
     fn bucket_field_mut(&mut self, number: u32) -> Option<&mut dyn BucketField> {
-        let all: [(u32, &mut dyn BucketField); 10] = bucket_fields!(&mut self);
+        let all: [(u32, &mut dyn BucketField); 11] = bucket_fields!(&mut self);
         all.into_iter().find(|it| it.0 == number).map(|(_, field)| field)
     }
 
@@ -362,6 +364,7 @@ impl Features {
         self.set_ttl(bucket, None);
         self.set_feed(bucket, None);
         self.set_indexes(bucket, Vec::new());
+        self.set_former_indexes(bucket, Vec::new());
         self.set_limits(bucket, Limits::default());
         self.declare(bucket, false);
     }

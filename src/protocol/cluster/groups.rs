@@ -157,6 +157,9 @@ pub fn regrouped(
     let mut indexes = state.features.indexes(bucket).to_vec();
     indexes.retain(|index| is_exact || !index.definition.is_unique());
     next.features.set_indexes(bucket, indexes);
+    if !is_exact {
+        next.features.set_former_indexes(bucket, Vec::new());
+    }
     if is_exact != state.features.exact(bucket).is_some() {
         // No other state of any cluster has this hash, so no other group has this id.
         let id = GroupId::new(state.stamp().hash);

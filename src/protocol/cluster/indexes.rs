@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{ChangeError, ClusterState, Features};
-use crate::index::{DeclaredIndex, IndexDefinition, IndexId, MOST_INDEXES};
-use starling_types::{Bucket, IndexName};
+use crate::index::{BuildState, DeclaredIndex, IndexDefinition, IndexId, MOST_INDEXES};
+use starling_types::{Bucket, IndexName, SUCCESSORS_SINCE};
 
 /// Field number: each bucket's indexes.
 pub(super) const INDEXES: u32 = 41;
+
+/// Field number: the unique indexes that stay until their successors are built.
+pub(super) const FORMER_INDEXES: u32 = 70;
 
 /// An edit of a bucket's indexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,7 +72,8 @@ impl IndexChange {
             let stays = |old: &&DeclaredIndex| {
                 old.definition.is_declared_like(&definition) && !self.failed.contains(&old.id)
             };
-            all.push(old.filter(stays).cloned().unwrap_or_else(|| {
+            let former = state.features.former_index(bucket, name);
+            all.push(former.into_iter().chain(old).find(stays).cloned().unwrap_or_else(|| {
                 let definition = definition.at(state.features.level());
                 // Derive the id from the state's hash, not its epoch: epochs can repeat after a forced recovery.
                 let id = IndexId::new(name, &definition, state.stamp().hash);
@@ -89,12 +93,75 @@ impl IndexChange {
             None => Ok(all),
         }
     }
+
+    /// The unique indexes that stay in force beside `next`, which is the result of [`Self::applied`].
+    fn former(
+        &self,
+        features: &Features,
+        bucket: &Bucket,
+        next: &[DeclaredIndex],
+    ) -> Vec<DeclaredIndex> {
+        let in_force = features.kept_indexes(bucket).filter(|it| {
+            features.level() >= SUCCESSORS_SINCE
+                && it.definition.is_unique()
+                && !self.failed.contains(&it.id)
+        });
+        let former_of = |successor: &DeclaredIndex| {
+            let oldest = in_force.clone().find(|it| it.name == successor.name)?;
+            (oldest.id != successor.id).then(|| oldest.clone())
+        };
+        next.iter().filter_map(former_of).collect()
+    }
 }
 
 impl Features {
     /// The indexes of a bucket, in the order of their names.
     pub fn indexes(&self, bucket: &Bucket) -> &[DeclaredIndex] {
         self.indexes.get(bucket).map_or(&[], |all| all)
+    }
+
+    /// The unique indexes of a bucket whose successors are being built, or have failed. They still refuse duplicates,
+    /// and serve queries.
+    pub fn former_indexes(&self, bucket: &Bucket) -> &[DeclaredIndex] {
+        self.former_indexes.get(bucket).map_or(&[], |all| all)
+    }
+
+    /// The one of [`Self::former_indexes`] with this name.
+    pub fn former_index(&self, bucket: &Bucket, name: &IndexName) -> Option<&DeclaredIndex> {
+        self.former_indexes(bucket).iter().find(|it| it.name == *name)
+    }
+
+    /// All indexes whose rows a bucket keeps. The former ones come first.
+    pub fn kept_indexes(
+        &self,
+        bucket: &Bucket,
+    ) -> impl Iterator<Item = &DeclaredIndex> + Clone + use<'_> {
+        self.former_indexes(bucket).iter().chain(self.indexes(bucket))
+    }
+
+    /// The buckets that have former indexes.
+    pub fn with_former_indexes(&self) -> impl Iterator<Item = &Bucket> {
+        self.former_indexes.keys()
+    }
+
+    /// The former indexes that have not failed, and whose successors are not built. `builds` are those of the group.
+    pub fn needed_former_indexes(
+        &self,
+        bucket: &Bucket,
+        builds: &[(IndexId, BuildState)],
+    ) -> Vec<DeclaredIndex> {
+        let state_of = |id| builds.iter().find(|it| it.0 == id).map(|(_, state)| state);
+        let is_needed = |former: &&DeclaredIndex| {
+            let successor = self.indexes(bucket).iter().find(|it| it.name == former.name);
+            successor.is_some_and(|it| state_of(it.id) != Some(&BuildState::Built))
+                && !matches!(state_of(former.id), Some(BuildState::Failed(..)))
+        };
+        self.former_indexes(bucket).iter().filter(is_needed).cloned().collect()
+    }
+
+    /// Keeps only [`Self::needed_former_indexes`].
+    pub fn retire_indexes(&mut self, bucket: &Bucket, builds: &[(IndexId, BuildState)]) {
+        self.set_former_indexes(bucket, self.needed_former_indexes(bucket, builds));
     }
 
     /// The buckets that have indexes.
@@ -105,6 +172,11 @@ impl Features {
     pub(super) fn set_indexes(&mut self, bucket: &Bucket, indexes: Vec<DeclaredIndex>) {
         let indexes = (!indexes.is_empty()).then(|| Arc::from(indexes));
         self.put((INDEXES, |it| &mut it.indexes), bucket, indexes);
+    }
+
+    pub(super) fn set_former_indexes(&mut self, bucket: &Bucket, indexes: Vec<DeclaredIndex>) {
+        let indexes = (!indexes.is_empty()).then(|| Arc::from(indexes));
+        self.put((FORMER_INDEXES, |it| &mut it.former_indexes), bucket, indexes);
     }
 }
 
@@ -124,6 +196,7 @@ pub fn with_indexes(
         return next;
     }
     let mut next = state.or_next(next)?;
+    next.features.set_former_indexes(bucket, change.former(&state.features, bucket, &indexes));
     next.features.set_indexes(bucket, indexes);
     Ok(next)
 }

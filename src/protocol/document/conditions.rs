@@ -86,14 +86,9 @@ impl DocumentEdit {
         self.conditions.iter().any(|it| matches!(it.test, FieldTest::Expect(_)))
     }
 
-    /// Whether the edit has `expect`, and changes no field.
+    /// Whether the edit has conditions, and changes no field.
     pub fn is_check(&self) -> bool {
-        self.actions.is_empty() && self.has_expect()
-    }
-
-    /// Whether the JSON of a valid edit has `at_least` or `at_most`.
-    pub fn names_bounds(source: &[u8]) -> bool {
-        NamedConditions::of(source).has_bounds
+        self.actions.is_empty() && !self.conditions.is_empty()
     }
 
     /// Finds the first `expect` that fails.
@@ -181,7 +176,8 @@ impl DocumentEdit {
                 )
             }
             (_, None) => format!(
-                "{bound} of {path} limits nothing, because the value has no such field. Check the spelling of the path"
+                "{bound} of {path} can't be checked, because the result has no such field. Check the spelling of the path, \
+                 or increment the field by 0"
             ),
         };
         Some(FieldReport { field: path.to_string(), text })

@@ -248,6 +248,10 @@ pub enum TransactionEnd {
     TooManyTerms,
     /// Nothing was written: the receipt would be large, and its account has used up its part. Since feature level 4.
     AccountFull,
+    /// Nothing was written: this unique index is being built, and can't check a term yet. Since feature level 6.
+    IndexBuilding(IndexName),
+    /// Nothing was written: the value of the given operation hides terms from this unique index. Since feature level 6.
+    Unindexable(u32, IndexName),
 }
 
 impl TransactionEnd {

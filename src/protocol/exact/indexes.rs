@@ -11,7 +11,7 @@ use starling_types::Key;
 pub struct GroupIndexes {
     /// The cluster state that the declarations came from.
     pub stamp: Option<StateStamp>,
-    /// Sorted by name.
+    /// In the order of the declarations.
     pub all: Vec<(DeclaredIndex, GroupBuild)>,
 }
 
@@ -55,6 +55,17 @@ impl GroupIndexes {
     /// The progress of an index; `None` if the group does not know it.
     pub fn build_of(&self, id: IndexId) -> Option<&GroupBuild> {
         self.all.iter().find(|(index, _)| index.id == id).map(|(_, build)| build)
+    }
+
+    /// The unique indexes that can't check a new term yet. An index that is being built may have a built one beside it
+    /// that checks in its place.
+    pub(super) fn unready(&self) -> Vec<&DeclaredIndex> {
+        let is_checked = |index: &DeclaredIndex| {
+            self.all.iter().any(|(other, build)| {
+                *build == GroupBuild::Ended && other.definition.is_as_strict_as(&index.definition)
+            })
+        };
+        self.kept().filter(|it| it.definition.is_unique() && !is_checked(it)).collect()
     }
 
     /// The indexes whose rows are maintained: all except those whose build failed.

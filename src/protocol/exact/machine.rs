@@ -8,6 +8,7 @@ mod indexes;
 mod receipts;
 #[cfg(test)]
 mod tests;
+mod unready;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,7 @@ use super::era::{CLOCK_STEP_MS, ReceiptClock};
 use super::rows::{Dated, DatedRow, RowName, StateHead, StateRow};
 use crate::causality::{Hlc, Value};
 use crate::document::{FieldNote, memory_for_source};
-use starling_types::{ACCOUNTS_SINCE, GroupId, HlcStamp, Key};
+use starling_types::{ACCOUNTS_SINCE, GroupId, HlcStamp, Key, SUCCESSORS_SINCE};
 
 /// The interval at which an active session's date is refreshed.
 const REDATE_MS: u64 = 3_600_000;
@@ -257,13 +258,14 @@ impl StateMachine {
         time_ms: u64,
         notes: &mut Vec<(u32, FieldNote)>,
     ) -> TransactionEnd {
-        let Transaction { terms, operations, intent, .. } = transaction;
-        if self.reads_too_much(&operations, terms) {
+        if self.reads_too_much(&transaction.operations, transaction.terms) {
             return TransactionEnd::TooLarge;
         }
-        if self.have_too_many_rows(&operations, time_ms) {
+        if self.have_too_many_rows(&transaction.operations, time_ms) {
             return TransactionEnd::TooManyTerms;
         }
+        let unready = self.unready_indexes(&transaction, time_ms);
+        let Transaction { terms, operations, intent, .. } = transaction;
         // Remove expired values even if the transaction is then rejected, because its response shows that they are
         // gone.
         for operation in &operations {
@@ -271,10 +273,13 @@ impl StateMachine {
                 self.expire(&operation.key);
             }
         }
-        // `writes` is only needed to report which operation violates a unique index.
+        // These two lists are only needed to report which operation violates a unique index.
         let writes = (0..).zip(&operations).take_while(|_| self.head.has_indexes());
         let writes = writes.filter(|(_, it)| !matches!(it.action, KeyAction::Get));
-        let writes: Vec<(u32, Key)> = writes.map(|(place, it)| (place, it.key.clone())).collect();
+        let with_key = |(place, it): (u32, &KeyOperation)| (place, it.key.clone());
+        let untouched = writes.clone().filter(|(_, it)| !matches!(it.action, KeyAction::Touch(_)));
+        let new_values: Vec<(u32, Key)> = untouched.map(with_key).collect();
+        let writes: Vec<(u32, Key)> = writes.map(with_key).collect();
         let mut draft = Draft::new(self, time_ms, terms);
         let performed = draft.perform_all(operations);
         *notes = std::mem::take(&mut draft.notes);
@@ -290,9 +295,19 @@ impl StateMachine {
         if positions.left_out.is_some() {
             return TransactionEnd::TooManyTerms;
         }
-        let expired = match self.check_claims(&positions, time_ms) {
+        if positions.skipped > 0
+            && terms.level >= SUCCESSORS_SINCE
+            && let Some(refused) = self.refuse_hidden_terms(&new_values, &written)
+        {
+            return refused;
+        }
+        let checked = self.check_claims(&positions, time_ms);
+        if let Some(index) = unready.awaited(&positions, checked.as_ref().err()) {
+            return TransactionEnd::IndexBuilding(index);
+        }
+        let expired = match checked {
             Ok(expired) => expired,
-            Err(Duplicate { index, holder, key }) => {
+            Err(Duplicate { index, holder, key, .. }) => {
                 let is_to_blame =
                     |it: &Key| (*it == key || *it == holder) && written.contains_key(it);
                 let place = writes.iter().rfind(|(_, it)| is_to_blame(it));

@@ -145,6 +145,11 @@ impl IndexDefinition {
             && self.prefix == other.prefix
     }
 
+    /// Whether this index refuses every duplicate that `other` would refuse.
+    pub fn is_as_strict_as(&self, other: &Self) -> bool {
+        self.is_unique && self.fields == other.fields && other.prefix.starts_with(&self.prefix)
+    }
+
     /// The JSON Pointers, as they were declared.
     pub fn pointers(&self) -> Vec<String> {
         let written = |step: &String| format!("/{}", step.replace('~', "~0").replace('/', "~1"));

@@ -211,6 +211,27 @@ impl ValueTerms {
         all
     }
 
+    /// Whether a value may have terms that an index does not see: it is compressed, it is meant as JSON and is none, or an
+    /// array is too long.
+    pub fn are_hidden(value: &Value, index: &IndexDefinition) -> bool {
+        let text = without_byte_order_mark(&value.body).trim_ascii_start();
+        let first_field = text.strip_prefix(b"{").map(<[u8]>::trim_ascii_start);
+        let is_like_object =
+            first_field.is_some_and(|it| it.starts_with(b"\"") || it.starts_with(b"'"));
+        let media_type =
+            value.content_type.as_deref().and_then(|it| it.split(';').next()).unwrap_or_default();
+        let has_json_type =
+            ["/json", "+json"].iter().any(|end| media_type.trim_end().ends_with(end));
+        let has_lines = media_type.contains("ndjson") || media_type.contains("jsonl");
+        let is_meant_as_json =
+            (has_json_type && !text.is_empty()) || (is_like_object && !has_lines);
+        let terms = Self::of(value, &[index]);
+        terms.is_skipped
+            && (value.content_encoding.is_some()
+                || is_meant_as_json
+                || !terms.by_index[0].is_empty())
+    }
+
     /// Parses a value once for all indexes, whatever their prefixes.
     pub fn of(value: &Value, indexes: &[&IndexDefinition]) -> Self {
         let paths = indexes.iter().flat_map(|index| &index.fields).map(Vec::as_slice);

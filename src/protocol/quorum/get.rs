@@ -142,6 +142,8 @@ enum Heard {
 pub struct Get<D> {
     plan: GetPlan,
     demand: Option<Box<Context>>,
+    /// If set, no other replicas are read. All may be repaired.
+    readable: Option<Places>,
     heard: SmallVec<Heard, 5>,
     merged: Option<D>,
     merged_digest: u64,
@@ -160,6 +162,7 @@ impl<D: Mergeable> Get<D> {
         Self {
             plan,
             demand: None,
+            readable: None,
             heard,
             merged,
             merged_digest: 0,
@@ -173,6 +176,17 @@ impl<D: Mergeable> Get<D> {
     /// replica is left, so the caller must check [`Get::is_uncovered`].
     pub fn demand(&mut self, dots: Context) {
         self.demand = Some(Box::new(dots));
+    }
+
+    /// Makes the next attempt read only these replicas, which refuse repairs. It then misses only what they all lack, and
+    /// that was never on a majority. False if they are too few for the level, or if an attempt was limited before.
+    pub fn limit_to(&mut self, replicas: Places) -> bool {
+        let suffices = |quorum: &Quorum| quorum.members.among(replicas).count() >= quorum.required;
+        let is_limited = self.readable.is_none() && self.plan.groups.iter().all(suffices);
+        if is_limited {
+            self.readable = Some(replicas);
+        }
+        is_limited
     }
 
     /// Whether enough replicas have responded for the consistency level, but their merged state lacks a demanded dot.
@@ -415,6 +429,7 @@ impl<D: Mergeable> Get<D> {
     }
 
     fn ask_spare(&mut self, of: Places, has_full: bool) -> Option<GetCommand> {
+        let of = self.readable.map_or(of, |readable| of.among(readable));
         let unasked = |r: &&ReplicaIndex| of.has(**r) && self.heard[r.index()] == Heard::Nothing;
         let spare = *self.plan.candidates.iter().find(unasked)?;
         let want = if self.plan.digests && has_full { Want::Digest } else { Want::Full };

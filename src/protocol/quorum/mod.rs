@@ -18,10 +18,6 @@ mod put;
 pub use get::{Finished, Get, GetCommand, GetPlan, Mergeable, RepairMode, ReplicaAnswer, Want};
 pub use put::{Put, PutProgress};
 
-/// The name of [`ReplicaAnswer`] in release 0.1.0.
-#[doc(hidden)]
-pub use self::ReplicaAnswer as Answer;
-
 /// A replica's index in its replica set. 0 is the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaIndex(pub u8);
@@ -80,9 +76,6 @@ pub struct Quorum {
     /// The number of members that must respond.
     pub required: u8,
 }
-
-/// The name of [`Quorum`] in earlier releases.
-pub type Group = Quorum;
 
 impl Quorum {
     /// A quorum over the first `n` replicas.

@@ -230,6 +230,19 @@ async fn an_open_store_outlasts_the_repetition_of_the_copy_that_it_began_with() 
     assert_eq!(records(&open(dir.path()).await).await.len(), RECORDS + 1);
 }
 
+/// RocksDB may delete the manifest of such a copy before the store has looked at it.
+#[tokio::test]
+async fn an_open_store_writes_current_again_if_it_names_a_deleted_manifest() {
+    let dir = killed().await;
+    let older = fs::read(dir.path().join(CURRENT)).unwrap();
+    let manifest = dir.path().join(Numbered::Manifest.name(current_manifest(dir.path()).unwrap()));
+    let store = open(dir.path()).await;
+    until("RocksDB has deleted it", || !manifest.exists()).await;
+    fs::write(dir.path().join(CURRENT), older).unwrap();
+    store.close().await.unwrap();
+    assert_eq!(records(&open(dir.path()).await).await.len(), RECORDS);
+}
+
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn removed_data_files_that_are_still_open_are_written_again() {

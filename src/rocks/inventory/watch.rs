@@ -236,10 +236,7 @@ impl FileWatch {
                     (next, Some(AppendedFile::at(&dir.join(Numbered::Manifest.name(next)), None)?));
                 return Ok(());
             }
-            Some(named) => {
-                named < *number
-                    && strangers::store_id_in(dir, named).as_ref() == Some(&self.store_id)
-            }
+            Some(named) => named < *number && self.is_own_or_gone(named)?,
             None => !dir.join(CURRENT).try_exists()?,
         };
         if is_current_wrong {
@@ -257,6 +254,13 @@ impl FileWatch {
         }
         self.manifest.1 = seen.filter(|seen| before.is_some() && seen.is_intact);
         Ok(())
+    }
+
+    /// Whether a manifest is this store's, or is missing. RocksDB deletes an earlier one, also if a copy has brought it back.
+    fn is_own_or_gone(&self, manifest: u64) -> io::Result<bool> {
+        let dir = self.folder.held();
+        let is_own = strangers::store_id_in(dir, manifest).as_ref() == Some(&self.store_id);
+        Ok(is_own || !dir.join(Numbered::Manifest.name(manifest)).try_exists()?)
     }
 
     /// Flushes all writes if a log was removed or cut. Writes and fsyncs still succeed on such a file.

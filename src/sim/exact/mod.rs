@@ -8,6 +8,7 @@
 //! | E4 equal members | in the end all members have the same rows, and no other node has any |
 //! | E5 plots | each plot injects faults at a chosen moment, and checks the documented guarantee (`plots/`) |
 //! | E6 shop | exactly one client ships each order, counts are right, and indexes ignore keys outside their prefixes (`shop.rs`) |
+//! | E7 unique index | no duplicate gets in while the index is changed, or after a change has failed (`shop/badges.rs`) |
 
 mod clients;
 mod episodes;

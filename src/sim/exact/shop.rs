@@ -4,6 +4,8 @@
 //! never changes. Orders have the address of the only user, and receipts look like open orders. Only the prefixes keep
 //! them out of the indexes.
 
+mod badges;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -135,7 +137,9 @@ impl Shop {
 
     /// Runs the clerks until the other clients are done, and then compares the orders with the ledger.
     pub async fn run(self, clients: Arc<ExactClients>, seed: u64) -> Result<(), Violation> {
-        try_join_all((0..CLERKS).map(|clerk| self.work(&clients, clerk, seed ^ clerk))).await?;
+        let clerks =
+            try_join_all((0..CLERKS).map(|clerk| self.work(&clients, clerk, seed ^ clerk)));
+        tokio::try_join!(clerks, badges::run(&self.stage, &clients, seed ^ (CLERKS + 1)))?;
         // With a clerk's seed, this would repeat that clerk's `Idempotency-Key`s.
         self.check_orders(&mut StdRng::seed_from_u64(seed ^ CLERKS)).await
     }

@@ -333,7 +333,7 @@ async fn simultaneous_shares_restore_each_key_once_with_all_properties() {
 
     let (new, shell, _) = start().await;
     assert!(shell.ends(2, &format!("{restore} --only 4/3")).await.1.contains("1/3, 2/3 and 3/3"));
-    let share = async |number| shell.json(&format!("{restore} --only {number}/3")).await;
+    let share = async |number| shell.json(&format!("{restore} --only {number}/3 --yes")).await;
     let results = futures_util::future::join_all([1, 2, 3].map(share)).await;
     let keys = results.iter().map(|result| result["keys"].as_u64().unwrap());
     assert!(keys.clone().all(|keys| keys > 50) && keys.sum::<u64>() == 600, "{results:?}");

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use serde_json::Value;
-use starling::types::Release;
+use starling_types::Release;
 
 use super::contents::{
     assert_documents_and_indexes, assert_level_4, assert_level_5, assert_siblings_and_properties,

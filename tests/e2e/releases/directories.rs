@@ -5,10 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use starling::protocol::causality::Record;
-use starling::storage::schema::MetaKey;
-use starling::storage::{KeyRange, RocksOptions, RocksStore, ScanLimit, Space, Store as _};
-use starling::types::Release;
+use starling_protocol::causality::Record;
+use starling_rocks::{RocksOptions, RocksStore};
+use starling_storage::schema::MetaKey;
+use starling_storage::{KeyRange, ScanLimit, Space, Store as _};
+use starling_types::Release;
 
 use super::contents::{
     assert_documents_and_indexes, assert_large_text, assert_level_4, assert_level_5,

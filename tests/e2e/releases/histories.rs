@@ -1,7 +1,7 @@
 //! Histories of earlier releases are read, verified and restored. `write_history` of the fixture's script wrote them.
 
 use serde_json::{Value, json};
-use starling::types::Release;
+use starling_types::Release;
 
 use super::backups::Restorer;
 use super::contents::{assert_original_date, assert_values, get};

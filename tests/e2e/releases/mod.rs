@@ -4,13 +4,14 @@ mod backups;
 mod contents;
 mod directories;
 mod histories;
+mod interrupted;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use serde_json::Value;
-use starling::types::Release;
+use starling_types::Release;
 
 use crate::cluster::Cluster;
 use crate::ports::Port;
@@ -26,7 +27,7 @@ pub fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// The files that `tests/fixtures/make.py` created by running an earlier release.
+/// The files that a script in `tests/fixtures` created by running an earlier release.
 struct Fixture {
     folder: PathBuf,
     /// The contents of `given.json`: contexts, a cursor and change feed positions that the old release returned, the
@@ -36,7 +37,11 @@ struct Fixture {
 
 impl Fixture {
     fn of(release: Release) -> Self {
-        let folder = Path::new(FIXTURES).join(release.version);
+        Self::named(release.version)
+    }
+
+    fn named(name: &str) -> Self {
+        let folder = Path::new(FIXTURES).join(name);
         let given = fs::read(folder.join("given.json")).expect("it is there");
         Self { folder, given: serde_json::from_slice(&given).expect("JSON") }
     }
@@ -59,17 +64,23 @@ impl Fixture {
         ]
     }
 
-    /// Configures three nodes on copies of the fixture's data directories, without starting them.
+    /// Configures nodes on copies of the fixture's data directories, without starting them.
     async fn cluster(&self) -> Cluster {
-        let mut cluster = Cluster::planned(3, "");
-        cluster.is_old = true;
         let ports: Vec<u16> =
             serde_json::from_value(self.given["peer_ports"].clone()).expect("ports");
+        let mut cluster = Cluster::planned(ports.len(), "");
+        cluster.is_old = true;
         for (node, port) in cluster.nodes.iter_mut().zip(ports) {
             node.peer = Port::numbered(port).await;
             copy(&self.folder.join(&node.id), &node.data_dir());
         }
-        (0..3).for_each(|i| cluster.write_settings(i, ""));
+        // Another site knows this address.
+        if let Some(port) = self.given["http_ports"][0].as_u64() {
+            cluster.nodes[0].http = Port::numbered(port.try_into().expect("a port")).await;
+        }
+        for i in 0..cluster.nodes.len() {
+            cluster.write_settings(i, "");
+        }
         cluster
     }
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt as _;
 
 use serde_json::Value;
-use starling::storage::Space;
+use starling_storage::Space;
 
 use super::link::Link;
 use super::site::{DAY_MS, ONE_REPLICA, SHORT_GRACE, Site};

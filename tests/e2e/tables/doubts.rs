@@ -174,11 +174,46 @@ async fn a_formula_without_a_saved_result_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_row_of_a_merged_cell_gets_its_value() {
+async fn each_part_of_a_merged_cell_gets_its_value() {
     let mut node = Importer::start().await;
     let imported = node.takes(include_bytes!("../../fixtures/merged.xlsx"), "--number price").await;
-    let prices = ["a-s", "a-m", "a-l"].map(|key| imported.row(key)["price"].clone());
+    let prices = ["a-s", "a-m", "1.10"].map(|key| imported.row(key)["price"].clone());
     assert_eq!(json!(prices), json!([9.9, 9.9, 12.5]));
+    assert_eq!(imported.row("1.10")["feb"], "sold out");
+    let unreported = include_bytes!("../../fixtures/merged.ods");
+    node.refuses(unreported, "", &["merged cells", "--plain-numbers"]).await;
+    assert_eq!(node.takes(unreported, "--plain-numbers").await.keys(), "a|b");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_short_last_cell_without_a_line_break_may_be_cut_off() {
+    let mut node = Importer::start().await;
+    let rows = String::from_iter(('a'..='t').map(|key| format!("{key},2026-01-01\n")));
+    let start = format!("id,date\n{rows}");
+    for cut in [format!("{start}z,2026-0"), format!("{start}z,")] {
+        node.refuses(&cut, "", &["line 22", "may be cut off", "--partial"]).await;
+        assert!(node.takes(&cut, "--partial").await.keys().ends_with("t|z"));
+        assert!(node.takes(format!("{cut}\n"), "").await.keys().ends_with("t|z"));
+    }
+    for sound in [&format!("{start}z,2026-01-04"), "id,ok\nr,false\ns,false\nt,false\nz,true"] {
+        assert!(node.takes(sound, "").await.keys().ends_with("t|z"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_loses_no_format_and_a_heading_is_no_key() {
+    let mut node = Importer::start().await;
+    let workbook = include_bytes!("../../fixtures/keys.xlsx");
+    for sheet in ["phone", "suffix", "version"] {
+        node.refuses(
+            workbook,
+            &format!("--sheet {sheet}"),
+            &["row 2", "cell format", "--plain-numbers"],
+        )
+        .await;
+    }
+    assert_eq!(node.takes(workbook, "--sheet suffix --plain-numbers").await.keys(), "12");
+    node.refuses(workbook, "--sheet heading", &["row 3", "as a heading is"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

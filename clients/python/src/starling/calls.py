@@ -37,6 +37,8 @@ def unchanged(entry: Entry[Any]) -> Condition:
 
 def bound_to(replaces: Entry[Any], key: Key, if_exists: bool = False) -> Headers:
     """The conditional headers for `replaces` or `if_exists`, if the caller has given one."""
+    if not isinstance(if_exists, bool):
+        raise TypeError(f"if_exists is True or False, not {if_exists!r}")
     if replaces is WHATEVER:
         return [IF_EXISTS] if if_exists else []
     if if_exists:

@@ -11,6 +11,7 @@ from .values import Json
 type Counters = dict[str, int]
 
 _CHANGES = ("increment", "add", "remove", "set", "delete")
+_CONDITIONS = ("expect", "at_least", "at_most")
 
 
 class Edit(NamedTuple):
@@ -20,7 +21,7 @@ class Edit(NamedTuple):
     incremented: tuple[str, ...]
     has_expect: bool
     is_check: bool
-    """The edit has `expect`, and changes no field. So the client's default `ttl` does not apply."""
+    """The edit has a condition, and changes no field. So the client's default `ttl` does not apply."""
 
     def counters_in(self, response: Any) -> Counters | None:
         """Reads the counters of a response. Returns `None` if the response can't come from a node."""
@@ -32,6 +33,10 @@ class Edit(NamedTuple):
 
 def encode_edit(given: Mapping[str, Any]) -> Edit:
     """Encodes the operations among a call's arguments. Raises `TypeError` or `ValueError` for wrong ones."""
+    for name in _CONDITIONS:
+        # An unset variable must not make an edit unconditional.
+        if name in given and given[name] is None:
+            raise TypeError(f"{name} is None; leave it out for an edit without this condition")
     operations = {
         name: dict(value) if isinstance(value, Mapping) else value
         for name, value in given.items()
@@ -44,7 +49,7 @@ def encode_edit(given: Mapping[str, Any]) -> Edit:
         if not _is_integer(amount):
             raise TypeError(f"the increment of {path!r} must be an integer, not {amount!r}")
     has_expect = "expect" in operations
-    is_check = bool(operations.get("expect")) and not any(operations.get(name) for name in _CHANGES)
+    is_check = any(map(operations.get, _CONDITIONS)) and not any(map(operations.get, _CHANGES))
     return Edit(Json().encode(operations), tuple(increments), has_expect, is_check)
 
 

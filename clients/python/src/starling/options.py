@@ -68,14 +68,14 @@ class EditOperations(TypedDict, total=False):
     """Replaces the values of fields."""
     delete: Sequence[str] | None
     """Removes fields."""
-    expect: Mapping[str, Any] | None
+    expect: Mapping[str, Any]
     """In an exact bucket: the edit fails with `Conflict` unless the fields have these values before it.
 
     `None` also matches a missing field.
     """
-    at_least: Mapping[str, float | Decimal] | None
+    at_least: Mapping[str, float | Decimal]
     """In an exact bucket: the edit fails with `Conflict` if a number of the result is less."""
-    at_most: Mapping[str, float | Decimal] | None
+    at_most: Mapping[str, float | Decimal]
     """In an exact bucket: the edit fails with `Conflict` if a number of the result is greater."""
 
 

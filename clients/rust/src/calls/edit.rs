@@ -33,7 +33,7 @@ pub(super) fn encode(edit: &impl Serialize) -> Result<Bytes, Error> {
     Err(Error::Invalid(r#"an edit is an object, such as {"increment": {"/visits": 1}}"#.into()))
 }
 
-/// Whether an edit has `expect`, and changes no field. The client's default `ttl` does not apply to such a check.
+/// Whether an edit has a condition, and changes no field. The client's default `ttl` does not apply to such a check.
 pub(super) fn is_check(json: &[u8]) -> bool {
     let Ok(operations) = serde_json::from_slice::<Map<String, Value>>(json) else { return false };
     let is_condition = |name: &str| ["expect", "at_least", "at_most"].contains(&name);
@@ -41,7 +41,7 @@ pub(super) fn is_check(json: &[u8]) -> bool {
         operands.as_object().is_some_and(Map::is_empty)
             || operands.as_array().is_some_and(Vec::is_empty)
     };
-    operations.get("expect").is_some_and(|conditions| !is_empty(conditions))
+    operations.iter().any(|(name, operands)| is_condition(name) && !is_empty(operands))
         && operations.iter().all(|(name, operands)| is_condition(name) || is_empty(operands))
 }
 

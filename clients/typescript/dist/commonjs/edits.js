@@ -11,7 +11,9 @@ const seen_js_1 = require("./seen.js");
 const codec_js_1 = require("./values/codec.js");
 const json_js_1 = require("./values/json.js");
 const writing_js_1 = require("./writing.js");
-const OPERATIONS = ["increment", "add", "remove", "set", "delete", "expect", "at_least", "at_most"];
+const CHANGES = ["increment", "add", "remove", "set", "delete"];
+const CONDITIONS = ["expect", "at_least", "at_most"];
+const OPERATIONS = [...CHANGES, ...CONDITIONS];
 function encodeEdit(edit) {
     if (!isObject(edit)) {
         throw new TypeError(`an edit is an object such as { increment: { "/n": 1 } }, not ${edit}`);
@@ -26,19 +28,27 @@ function encodeEdit(edit) {
             throw new TypeError(`the increment of ${path} must be a safe integer, not ${String(amount)}`);
         }
     }
-    for (const [path, expected] of Object.entries(edit.expect ?? {})) {
-        if (expected === undefined) {
-            throw new TypeError(`expect has undefined for ${path}: use null for a missing field`);
-        }
-    }
-    const changes = [edit.increment, edit.add, edit.remove, edit.set, edit.delete];
-    const hasEntries = (operands) => Object.values(operands ?? {}).some((it) => it !== undefined);
+    checkConditions(edit);
+    const hasEntries = (name) => Object.values(edit[name] ?? {}).some((it) => it !== undefined);
     return {
         json: (0, json_js_1.writeJson)(edit),
         incremented: amounts.map(([path]) => path),
         hasExpect: Boolean(edit.expect),
-        isCheck: hasEntries(edit.expect) && !changes.some(hasEntries),
+        isCheck: CONDITIONS.some(hasEntries) && !CHANGES.some(hasEntries),
     };
+}
+function checkConditions(edit) {
+    for (const name of CONDITIONS) {
+        if (name in edit && edit[name] === undefined) {
+            throw new TypeError(`${name} is undefined; leave it out for an edit without this condition`);
+        }
+        for (const [path, operand] of Object.entries(edit[name] ?? {})) {
+            if (operand !== undefined)
+                continue;
+            const remedy = name === "expect" ? "use null for a missing field" : "use a number";
+            throw new TypeError(`${name} has undefined for ${path}: ${remedy}`);
+        }
+    }
 }
 function countersIn(response, { incremented }, key) {
     const counters = response?.counters;

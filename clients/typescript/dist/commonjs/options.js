@@ -48,7 +48,6 @@ const KINDS = {
         (value) => typeof value === "object" && !(Symbol.iterator in Object(value)),
         'an object such as { owner: "ada" }',
     ],
-    ifExists: [(value) => typeof value === "boolean", "true or false"],
     missIfDown: [(value) => typeof value === "boolean", "true or false"],
     encode: [isFunction, "a function"],
     decode: [isFunction, "a function"],

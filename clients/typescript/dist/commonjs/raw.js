@@ -7,6 +7,12 @@ const json_js_1 = require("./values/json.js");
 const READING = new Set(["GET", "HEAD"]);
 const KEYS = /^\/v1\/kv(64)?\//;
 const TAKES_TIMEOUT = /^\/v1\/(kv(64)?\/|keys\/|batch(\?|$))/;
+function checkedHeaders(headers) {
+    if (Symbol.iterator in headers || Object.values(headers).some((it) => it === undefined)) {
+        throw new TypeError('headers is an object of texts, such as { "If-None-Match": "*" }');
+    }
+    return headers;
+}
 function withDefaults(named, defaults) {
     const known = new Set(Object.keys(named).map((name) => name.toLowerCase()));
     const missing = Object.entries(defaults).filter(([name]) => !known.has(name.toLowerCase()));
@@ -28,7 +34,7 @@ async function request(origin, method, path, options) {
         method: verb,
         path,
         parameters: TAKES_TIMEOUT.test(path) && !path.includes("timeout=") ? { timeout: true } : {},
-        headers: withDefaults(options.headers ?? {}, {
+        headers: withDefaults(checkedHeaders(options.headers ?? {}), {
             ...(isJson ? { "Content-Type": "application/json" } : {}),
             ...(KEYS.test(path) && !isRead ? { "Idempotency-Key": id } : {}),
         }),

@@ -74,6 +74,9 @@ function conflictTextOf(condition, bounded = []) {
     };
 }
 function conditionOf(key, options) {
+    if ("ifExists" in options && typeof options.ifExists !== "boolean") {
+        throw new TypeError(`ifExists is true or false, not ${options.ifExists}`);
+    }
     if (!("replaces" in options))
         return options.ifExists ? { "If-Match": "*" } : undefined;
     if (options.ifExists)

@@ -61,10 +61,10 @@ test("failing hooks throw the client's errors", async () => {
   assert.throws(() => db.text("wrong", HOOKS as never), TypeError);
 });
 
-test("edits skip the hooks, and undefined is no bound", async () => {
+test("edits skip the hooks, and undefined is no bound of a list", async () => {
   const stock = db.json("stock", { encode: () => assert.fail() });
   await stock.configure({ documents: true });
-  const edit = { increment: { "/n": -1 }, at_least: { "/n": undefined }, at_most: undefined };
+  const edit = { increment: { "/n": -1 } };
   assert.deepEqual(await stock.edit("a", edit), { "/n": -1 });
   assert.deepEqual(
     await Array.fromAsync(stock.keys(undefined, { start: undefined, end: undefined })),

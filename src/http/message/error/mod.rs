@@ -23,10 +23,6 @@ use starling_types::{Epoch, IndexName, RequestId};
 
 pub use page::error_page;
 
-/// The name of [`ErrorContext`] in release 0.1.0.
-#[doc(hidden)]
-pub use self::ErrorContext as Told;
-
 /// Why a request was not done.
 #[derive(Debug)]
 pub struct Failure(Box<Cause>);
@@ -412,6 +408,8 @@ fn code_of(error: &OperationError) -> Code {
         OperationError::Undeclared(_) => Code::BucketUndeclared,
         OperationError::Exact(ExactFailure::NotExact(_)) => Code::NotExact,
         OperationError::Exact(ExactFailure::NotUnique(_)) => Code::NotUnique,
+        OperationError::Exact(ExactFailure::IndexBuilding(_)) => Code::IndexBuilding,
+        OperationError::Exact(ExactFailure::Unindexable(_)) => Code::WrongType,
         OperationError::Exact(ExactFailure::TooLarge | ExactFailure::TooManyTerms) => {
             Code::ValueTooLarge
         }

@@ -164,7 +164,7 @@ fn prepare<'a>(
     let (session, prepared) = match requested.wanted(operation, &expected, None)? {
         Wanted::Read(get) => (
             get.terms.freshness.session,
-            AtomicOperation::Read(get.path.key, preconditions::for_write(&expected)),
+            AtomicOperation::Read(get.path.key, preconditions::for_write(&expected)?),
         ),
         Wanted::Write(write) => {
             (write.terms.freshness.session.clone(), AtomicOperation::Write(write))

@@ -5,7 +5,6 @@
 
 mod atomic;
 mod operation;
-#[doc(hidden)]
 pub mod request;
 mod results;
 
@@ -14,7 +13,6 @@ use std::collections::{BTreeMap, HashSet};
 use foldhash::{HashMap, HashMapExt};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
-use http::header::{IF_MATCH, IF_NONE_MATCH};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -62,10 +60,6 @@ pub async fn run(
 ) -> Result<Answer, Failure> {
     let head = call.head;
     let form = Form::of(&head.headers)?;
-    if [IF_MATCH, IF_NONE_MATCH].iter().any(|name| head.headers.contains_key(name)) {
-        let detail = "conditions belong to the operations of a batch; send them there";
-        return Err(Failure::new(Code::InvalidRequest, detail));
-    }
     let asked = RawParameters::collect(head.uri.query(), &head.headers, Kind::Batch)?;
     call.timeout = asked.timeout()?;
     body.meter(call);

@@ -281,7 +281,7 @@ impl<'a> Requested<'a> {
         };
         self.app.limiter.check_type(self.call, &path.bucket, &content)?;
         let seen = kv::seen(self.app, parsed.context.as_deref(), &path)?;
-        let conditions = preconditions::for_write(expected);
+        let conditions = preconditions::for_write(expected)?;
         let sender = kv::sender("sender", parsed.sender.as_deref())?;
         let mutation = Mutation { path, content, seen, conditions };
         let mut write = Box::new(Write {

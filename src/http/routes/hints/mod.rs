@@ -40,7 +40,7 @@ pub(crate) fn of_rounding(bucket: &Bucket, index: &IndexName) -> String {
     )
 }
 
-/// Explains an edit with a bound whose field is missing.
+/// Explains an edit with a bound whose field is missing. Only a cluster below feature level 6 applies one.
 pub(crate) fn of_edit(bucket: &str, wrote: &WriteAnswer) -> Option<String> {
     wrote.unused_bound.as_ref().map(|report| format!("in bucket {bucket}, {}", report.text))
 }

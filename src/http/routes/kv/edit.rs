@@ -80,7 +80,7 @@ pub fn make_edit(write: &mut Write, source: Bytes) -> Result<(), Failure> {
         (value.content_type, value.body) = (None, source);
         let is_check = DocumentEdit::of_value(value).map_err(refused)?.is_check();
         if is_check && !matches!(write.lifespan, Lifespan::OfBucket | Lifespan::Kept) {
-            let detail = "an edit that has expect and changes no field writes nothing, so it takes no ttl; leave the ttl out, or also set a field";
+            let detail = "an edit that has only conditions writes nothing, so it takes no ttl; leave the ttl out, or also set a field";
             return Err(Failure::new(Code::InvalidParameter, detail));
         }
     }

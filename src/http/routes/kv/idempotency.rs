@@ -4,7 +4,7 @@ use http::{HeaderMap, Method};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use crate::message::error::{Code, Failure};
-use crate::message::headers::IDEMPOTENCY_KEY;
+use crate::message::headers::{self, IDEMPOTENCY_KEY};
 use starling_protocol::causality::{Content, Intent};
 use starling_protocol::document::Sender;
 use starling_types::Lifespan;
@@ -47,6 +47,9 @@ pub fn intent_of_batch(
 }
 
 fn key_in(headers: &HeaderMap) -> Result<Option<&[u8]>, Failure> {
+    if !headers::has(headers, &IDEMPOTENCY_KEY) {
+        return Ok(None);
+    }
     let mut lines = headers.get_all(&IDEMPOTENCY_KEY).iter();
     match (lines.next(), lines.next()) {
         (key, None) => Ok(key.map(|key| key.as_bytes())),

@@ -15,6 +15,7 @@ pub(super) struct NumberCell<'a> {
     /// The row and the column in the sheet, from 0.
     position: (u32, u32),
     field: &'a str,
+    is_key: bool,
     number: f64,
 }
 
@@ -29,7 +30,8 @@ pub(super) fn numbers<'a>(
         (0..cells.width()).zip(left..).filter_map(move |(at, column)| {
             let position = (*row, column);
             let cell = cells.get_value(position).filter(|it| it.is_float() || it.is_int())?;
-            Some(NumberCell { position, field: layout.field(at)?, number: cell.as_f64()? })
+            let is_key = layout.header.keys_at.contains(&at);
+            Some(NumberCell { position, field: layout.field(at)?, is_key, number: cell.as_f64()? })
         })
     })
 }
@@ -51,10 +53,25 @@ pub(super) fn codes<'a>(
     for cell in numbers {
         let format = styles.get(cell.position).and_then(|style| style.number_format.as_ref());
         let Some(format) = format.map(|format| &*format.format_code) else { continue };
-        match formats.entry(format).or_insert_with(|| NumberFormat::parse(format)).show(cell.number)
-        {
-            Shown::Number => {}
+        let parsed = formats.entry(format).or_insert_with(|| NumberFormat::parse(format));
+        let is_plain = || {
+            parsed.has_code_for(cell.number)
+                || parsed.is_plain_for(cell.number)
+                || format == "#,##0"
+        };
+        match parsed.show(cell.number) {
             Shown::Code(code) => codes.push((cell.position, code)),
+            _ if cell.is_key && !is_plain() => {
+                let code = with_zeros(cell.number, format);
+                ensure!(
+                    code.is_some() || has_plain_numbers,
+                    "{}: the key {} has the cell format {format:?}. Make the column text, or leave the format out with --plain-numbers",
+                    cell.place(),
+                    number_text(cell.number)
+                );
+                codes.extend(code.map(|code| (cell.position, code)));
+            }
+            Shown::Number => {}
             Shown::Decorated(unit) => {
                 let first = units.entry(cell.field).or_insert_with(|| unit.clone());
                 ensure!(
@@ -70,15 +87,23 @@ pub(super) fn codes<'a>(
     Ok(codes)
 }
 
+/// A fraction with the final zeros that a format such as `0.00` shows. Article numbers can look like that.
+fn with_zeros(number: f64, format: &str) -> Option<String> {
+    let zeros = format.strip_prefix("0.").filter(|it| it.bytes().all(|byte| byte == b'0'))?;
+    let shown = format!("{number:.*}", zeros.len());
+    (shown.parse() == Ok(number)).then_some(shown)
+}
+
 /// For the kinds of workbook whose formats `calamine` does not read.
 pub(super) fn refuse_possible_codes<'a>(
     mut numbers: impl Iterator<Item = NumberCell<'a>>,
 ) -> anyhow::Result<()> {
-    let Some(cell) = numbers.find(|it| it.number >= 0.0 && it.number.fract() == 0.0) else {
+    let Some(cell) = numbers.find(|it| it.is_key || (it.number >= 0.0 && it.number.fract() == 0.0))
+    else {
         return Ok(());
     };
     bail!(
-        "{}: the column {:?} has the number {}, and its cell format may show leading zeros. Formats are read only from \
+        "{}: the column {:?} has the number {}, and its cell format may show leading zeros, or final ones. Formats are read only from \
          .xlsx files: save the workbook as .xlsx, or leave them out with --plain-numbers",
         cell.place(),
         cell.field,

@@ -64,8 +64,7 @@ impl NumberFormat {
 
     pub(super) fn show(&self, number: f64) -> Shown {
         let Some(section) = self.section_of(number) else { return Shown::Number };
-        let is_whole = number.fract() == 0.0 && (0.0..=MAX_EXACT).contains(&number);
-        if is_whole && section.is_code() {
+        if self.has_code_for(number) {
             let digits = format!("{:.0}", number.abs());
             let code = section.render(&digits);
             return if code == digits { Shown::Number } else { Shown::Code(code) };
@@ -73,6 +72,16 @@ impl NumberFormat {
         let unit: String =
             literals(&section.parts).filter(|it| !" \u{a0}+-(),.'".contains(*it)).collect();
         if unit.is_empty() { Shown::Number } else { Shown::Decorated(unit) }
+    }
+
+    pub(super) fn has_code_for(&self, number: f64) -> bool {
+        let is_whole = number.fract() == 0.0 && (0.0..=MAX_EXACT).contains(&number);
+        is_whole && self.section_of(number).is_some_and(Section::is_code)
+    }
+
+    pub(super) fn is_plain_for(&self, number: f64) -> bool {
+        self.section_of(number)
+            .is_none_or(|it| !it.is_amount && literals(&it.parts).all(|it| it == ' '))
     }
 
     fn section_of(&self, number: f64) -> Option<&Section> {

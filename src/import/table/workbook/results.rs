@@ -1,18 +1,13 @@
 //! Formulas that a library has saved without computing them.
 
-use std::io::{Cursor, read_to_string};
-
 use anyhow::bail;
 use calamine::{Data, DataType as _, Range};
-use zip::ZipArchive;
+
+use super::part_contains;
 
 /// Whether an `.xlsx` file asks its reader to compute all formulas. XlsxWriter saves 0 as their results.
 pub(super) fn are_uncomputed(file: &[u8]) -> bool {
-    let settings = || {
-        let mut archive = ZipArchive::new(Cursor::new(file)).ok()?;
-        read_to_string(archive.by_name("xl/workbook.xml").ok()?).ok()
-    };
-    settings().is_some_and(|xml| xml.contains(r#"fullCalcOnLoad="1""#))
+    part_contains(file, "xl/workbook.xml", r#"fullCalcOnLoad="1""#)
 }
 
 /// `data` has the sorted numbers of the data rows.

@@ -551,9 +551,10 @@ impl<'a> WriteEdit<'a> {
     fn expires_ms(&self, here: &Record, seen: &Context) -> u64 {
         let write = &self.pending().write;
         let known = (write.lifespan == Lifespan::Kept).then(|| self.known(here));
-        let replaced = known.iter().flat_map(Summary::heads).filter(|head| seen.contains(head.dot));
+        let kept_from =
+            known.map(|known| self.resolve().continued(&known, seen)).unwrap_or_default();
         let ttl = self.bundle.coordinator.layout.ttl_of(&write.mutation.path.bucket);
-        write.expires_ms(self.now_ms, self.tie_ms, ttl, replaced)
+        write.expires_ms(self.now_ms, self.tie_ms, ttl, kept_from.into_iter())
     }
 
     /// Checks the conditions against the read before the write, and against the versions that have arrived here since.

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use crate::coordinator::order::Fitness;
 use crate::coordinator::write::bundle::{ExitReason, PendingWrite, WriteBundle, WriteRoute};
 use crate::coordinator::{Reports, refuse_unavailable};
-use crate::layout::Peer;
+use crate::layout::{Peer, ReplicaSet};
 use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::DiskRoom;
+use starling_protocol::causality::Content;
 use starling_protocol::document::WriteKind;
 use starling_protocol::operation::{OperationError, ReplicaOutcome};
-use starling_protocol::quorum::ReplicaIndex;
+use starling_protocol::quorum::{Quorum, ReplicaIndex};
 use starling_types::{Bucket, Level, Lifespan};
 
 /// A minter, with its health at the moment of the choice. It may step aside just afterwards, and must then refuse.
@@ -49,8 +51,10 @@ impl WriteBundle {
         }
         self.check_kind(pending)?;
         level.for_write(set.n()).map_err(OperationError::from)?;
-        let available =
-            refuse_unavailable(&pending.counted_set(&self.layout), &set.write_quorums(*level));
+        let counted = pending.counted_set(&self.layout);
+        let quorums = set.write_quorums(*level);
+        let available = refuse_unavailable(&counted, &quorums)
+            .and_then(|()| self.refuse_without_room(pending, &counted, &quorums));
         let minter =
             available.and_then(|()| self.next_minter(pending).ok_or_else(|| unminted(pending)));
         minter.map_err(|error| {
@@ -59,6 +63,38 @@ impl WriteBundle {
                 false => error.into(),
             }
         })
+    }
+
+    /// Refuses a write whose level needs a full disk. The other replicas would store it, and no read could repair it.
+    fn refuse_without_room(
+        &self,
+        pending: &PendingWrite,
+        set: &ReplicaSet,
+        quorums: &[Quorum],
+    ) -> Result<(), OperationError> {
+        let write = &pending.write;
+        let runtime = &self.coordinator.runtime;
+        let is_deletion =
+            write.mutation.content == Content::Tombstone && write.kind != WriteKind::Touch;
+        let needed = if is_deletion { DiskRoom::ForDeletions } else { DiskRoom::ForValues };
+        let has_room = |peer: &Arc<Peer>| peer.health.room() <= needed;
+        let is_full = |it: &ReplicaIndex| set.is_up(*it) && !has_room(set.peer(*it));
+        let Some(full) = set.indices().find(is_full) else { return Ok(()) };
+        let fallbacks = if pending.is_sloppy { self.layout.fallbacks(set) } else { Vec::new() };
+        let spares = fallbacks.into_iter().filter(has_room).count();
+        let is_short = |quorum: &Quorum| {
+            let takes =
+                |it: &ReplicaIndex| quorum.members.has(*it) && set.is_up(*it) && !is_full(it);
+            set.indices().filter(takes).count() + spares < usize::from(quorum.required)
+        };
+        // A minter that is full refuses by itself, and that is enough for a write that needs one copy.
+        if !quorums.iter().any(|it| it.required > 1 && is_short(it))
+            || runtime.instruments.has(PlantedBug::FullReplicasCounted)
+        {
+            return Ok(());
+        }
+        runtime.metrics.writes_refused_disk_full();
+        Err(OperationError::DiskFull { node: set.peer(full).id.clone() })
     }
 
     /// Checks that a bucket takes a client's write.

@@ -54,7 +54,7 @@ impl BucketCall<'_> {
         &self,
         operations: &[KeyOperation],
     ) -> Result<Option<Share>, OperationError> {
-        let indexes = self.layout.state.features.indexes(self.bucket);
+        let indexes = self.layout.state.features.kept_indexes(self.bucket);
         let of_one_index = |KeyOperation { key, action, .. }: &KeyOperation| match action {
             KeyAction::Get => 0,
             KeyAction::Put(value, _) => guess_row_bytes(key, &value.body),
@@ -62,7 +62,7 @@ impl BucketCall<'_> {
             KeyAction::Touch(_) | KeyAction::Delete => guess_row_bytes(key, &[]),
         };
         let of_all_indexes = |operation: &KeyOperation| match indexes
-            .iter()
+            .clone()
             .filter(|it| it.definition.covers(&operation.key))
             .count()
         {

@@ -169,7 +169,7 @@ pub fn unsettled(facts: &Facts) -> Option<Finding> {
             (&group.bucket, "a member is catching up".into())
         }
     };
-    let act = format!("Exact bucket {bucket} is not settled yet: stop no node.");
+    let act = facts.with_stop_warning(&format!("Exact bucket {bucket} is not settled yet"), &[]);
     let why = format!("At the moment {trouble}. This ends by itself.");
     Some(Finding::new(Severity::Info, "exact-bucket-unsettled", facts.data(), act).because(why))
 }

@@ -1,5 +1,7 @@
 //! The inputs of a verdict.
 
+use std::collections::BTreeMap;
+
 use crate::view::HistoryView;
 use starling_peer::messages::{ExactTrouble, Resource, StartStage};
 use starling_protocol::index::{BuildState, DeclaredIndex};
@@ -13,6 +15,8 @@ pub struct Facts {
     pub this: Option<NodeId>,
     /// The names of all nodes that hold data or vote, this node first.
     pub nodes: Vec<NodeId>,
+    /// Those of `nodes` that may stop now.
+    pub may_stop: Vec<NodeId>,
     /// Why this node's view of its peers is not reliable yet.
     pub unready: Option<String>,
     /// The client addresses of the other nodes, live ones first.
@@ -100,8 +104,8 @@ pub struct Facts {
     pub dead_links: Vec<(NodeId, NodeId)>,
     /// Tokens that expire soon.
     pub expiring_tokens: Vec<ExpiringToken>,
-    /// A limit that differs between nodes.
-    pub differing_limit: Option<DifferingLimit>,
+    /// The settings that should be equal, and are not.
+    pub differing_settings: Vec<DifferingSetting>,
     /// The bucket that is being dropped.
     pub dropping: Option<Bucket>,
     /// The indexes that are being built, or have failed.
@@ -128,14 +132,16 @@ pub struct UnreadyIndex {
     pub bucket: Bucket,
     pub index: DeclaredIndex,
     pub state: BuildState,
+    /// Whether a former declaration still serves.
+    pub has_former: bool,
 }
 
 /// A setting whose values differ between nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DifferingLimit {
+pub struct DifferingSetting {
     pub name: String,
-    /// Each value with its nodes, in ascending order.
-    pub values: Vec<(u64, Vec<NodeId>)>,
+    /// Each value with its nodes.
+    pub values: BTreeMap<String, Vec<NodeId>>,
 }
 
 /// The group of an exact bucket.

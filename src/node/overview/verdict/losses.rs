@@ -151,8 +151,14 @@ pub fn disks_full(facts: &Facts) -> Option<Finding> {
     let disks = if nodes.len() == 1 { "the disk" } else { "the disks" };
     let act = format!("{what} {disks} of {}.", list(&nodes, "and"));
     let finding = Finding::new(Severity::Bad, "writes-refused", "Writes are refused.", act);
+    let has_all_copies =
+        facts.down.is_empty() && facts.groups.iter().all(|it| it.catching_up.is_empty());
+    let reads = match has_all_copies {
+        true => "Reads go on.",
+        false => "Reads may fail too, until the copies that are behind have space to catch up.",
+    };
     let why = format!(
-        "For {}, too few of the disks take writes. Reads go on.",
+        "For {}, too few of the disks take writes. {reads}",
         count(u64::from(facts.copies.unwritable), "partition")
     );
     let text = if facts.failing.is_empty() {

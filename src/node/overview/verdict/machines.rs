@@ -1,7 +1,7 @@
-//! Findings about one machine: a starting or sick node, a slow disk, a wrong clock, a dead link, differing limits.
+//! Findings about one machine: a starting or sick node, a slow disk, a wrong clock, a dead link, differing settings.
 
 use super::words::{are, list, milliseconds};
-use super::{DifferingLimit, Facts, Finding, SickNode, UNREACHED};
+use super::{DifferingSetting, Facts, Finding, SickNode, UNREACHED};
 use crate::view::Severity;
 use starling_peer::messages::{Resource, StartStage};
 use starling_types::NodeId;
@@ -19,14 +19,15 @@ fn starting(facts: &Facts) -> Option<Finding> {
     };
     let of = |code, act| Finding::new(severity, code, data, act);
     let wait = Some(format!("starling cluster wait {id}"));
+    let meanwhile = facts.with_stop_warning("Wait until the start has ended", &nodes);
     Some(match stage {
         StartStage::Opening => of("node-opening", format!("{names} {is} opening {its} data, nothing to do."))
             .because("That takes long only after a crash, or with a slow disk. A restart would begin it again.")
-            .advise("Wait", "Stop no other node meanwhile.", wait),
+            .advise("Wait", meanwhile, wait),
         StartStage::Waiting(why) => of("node-starting", format!("{names} {is} starting."))
             .because(format!("{id} says: {why}."))
             .advise("First", format!("If {id} names a step that applies, take it."), None)
-            .advise("Otherwise", "Wait, and stop no other node meanwhile.", wait),
+            .advise("Otherwise", meanwhile, wait),
         StartStage::Stuck(why) => of("node-stuck", format!("{names} can't open {its} data yet: remove the cause."))
             .because(format!("{id} says: {why}."))
             .advise("Do", "Unless the node names another remedy, free space on the disk, or connect it again. That needs no restart.", None),
@@ -72,8 +73,10 @@ pub fn sick_node(facts: &Facts) -> Option<Finding> {
         Resource::Processor => ("processor-slow", "The processor", CHECK_PROCESSOR),
     };
     let symptoms: Vec<String> = facts.sick.iter().take(3).map(symptom_of).collect();
+    let warning =
+        facts.stop_warning(&nodes).map(|it| format!(" Meanwhile, {it}.")).unwrap_or_default();
     let why = format!(
-        "Requests go around {}, unless their consistency level needs that copy. Stop no other node meanwhile. A node returns by itself, within a minute after it has recovered.",
+        "Requests go around {}, unless their consistency level needs that copy.{warning} A node returns by itself, within a minute after it has recovered.",
         list(&nodes, "and")
     );
     let finding = Finding::new(Severity::Warn, code, facts.data(), symptoms.join(" "));
@@ -130,7 +133,7 @@ pub fn wrong_clock(facts: &Facts) -> Option<Finding> {
             format!("The clocks of {} are wrong by up to {by}: correct them.", list(several, "and"))
         }
     };
-    let why = "Most nodes outvote a clock that is wrong by more than five seconds. Otherwise values with a ttl expire at the \
+    let why = "Most nodes outvote a clock that is wrong by more than half a second. Otherwise values with a ttl expire at the \
                wrong time, and in buckets that use lww, an older write can win.";
     let finding = Finding::new(Severity::Warn, "clock-wrong", facts.data(), act).because(why);
     let check = match facts.nodes.len() - facts.down.len().min(facts.nodes.len()) {
@@ -142,16 +145,29 @@ pub fn wrong_clock(facts: &Facts) -> Option<Finding> {
     Some(finding.advise("The clock", check, Some("timedatectl".into())))
 }
 
-pub fn limits_differ(facts: &Facts) -> Option<Finding> {
-    let DifferingLimit { name, values } = facts.differing_limit.as_ref()?;
-    let act = format!("The nodes differ in {name}: give all the same value.");
+/// The most settings whose values a finding shows.
+const MAX_SHOWN_SETTINGS: usize = 4;
+
+pub fn settings_differ(facts: &Facts) -> Option<Finding> {
+    let settings = &facts.differing_settings;
+    if settings.is_empty() {
+        return None;
+    }
+    let names: Vec<&String> = settings.iter().map(|setting| &setting.name).collect();
+    let act = format!("The nodes differ in {}: give all the same value.", list(&names, "and"));
+    let values: Vec<String> = settings.iter().take(MAX_SHOWN_SETTINGS).map(values_of).collect();
+    let why = format!("{} So the cluster behaves differently from node to node.", values.join(" "));
+    let finding = Finding::new(Severity::Warn, "settings-differ", facts.data(), act).because(why);
+    Some(finding.advise(
+        "The settings",
+        "Correct them, and restart those nodes one at a time.",
+        None,
+    ))
+}
+
+fn values_of(DifferingSetting { name, values }: &DifferingSetting) -> String {
     let each = values.iter().map(|(value, nodes)| format!("{value} on {}", list(nodes, "and")));
-    let why = format!(
-        "It is {}. So one node may refuse a write that another one accepts.",
-        each.collect::<Vec<_>>().join("; ")
-    );
-    let finding = Finding::new(Severity::Warn, "limits-differ", facts.data(), act).because(why);
-    Some(finding.advise("The setting", "Correct it, and restart those nodes one at a time.", None))
+    format!("{name} is {}.", each.collect::<Vec<_>>().join("; "))
 }
 
 fn nodes_of<T>(all: &[(NodeId, T)]) -> Vec<NodeId> {

@@ -20,7 +20,7 @@ mod troubles;
 mod words;
 
 pub use facts::{
-    Away, Change, CopiesLeft, DifferingLimit, ExpiredBytes, ExpiringToken, Facts, GroupFacts,
+    Away, Change, CopiesLeft, DifferingSetting, ExpiredBytes, ExpiringToken, Facts, GroupFacts,
     OfferedCopy, PullFacts, SickNode, UnreadyIndex,
 };
 
@@ -78,7 +78,7 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     machines::wrong_clock,
     machines::sick_node,
     machines::slow_disk,
-    machines::limits_differ,
+    machines::settings_differ,
     indexes::failed,
     topology::running,
     topology::dropping,
@@ -217,6 +217,28 @@ impl Facts {
             !self.down.is_empty() && self.down.iter().all(|away| self.is_starting(&away.node));
         let is_one_enough = self.copies.rescuers.iter().any(|node| self.is_starting(node));
         self.copies.without_quorum > 0 && (are_all_starting || is_one_enough)
+    }
+
+    /// Tells which running nodes have to stay, apart from the `subjects` of a finding. `None` if any of them may stop.
+    fn stop_warning(&self, subjects: &[NodeId]) -> Option<String> {
+        let is_down = |node: &NodeId| self.down.iter().any(|away| away.node == *node);
+        let others = self.nodes.iter().filter(|node| !subjects.contains(node) && !is_down(node));
+        let (free, needed): (Vec<_>, Vec<_>) =
+            others.partition(|node| self.may_stop.contains(node));
+        match (&free[..], &needed[..]) {
+            (_, []) => None,
+            ([], _) if subjects.is_empty() => Some("stop no node".into()),
+            ([], _) => Some("stop no other node".into()),
+            _ => Some(format!("keep {} running", words::list(&needed, "and"))),
+        }
+    }
+
+    /// Ends a sentence with the warning against stops, if there is one.
+    fn with_stop_warning(&self, sentence: &str, subjects: &[NodeId]) -> String {
+        match self.stop_warning(subjects) {
+            Some(warning) => format!("{sentence}: {warning}."),
+            None => format!("{sentence}."),
+        }
     }
 
     fn this(&self) -> &str {

@@ -310,6 +310,15 @@ fn no_other_node_may_stop_while_one_is_refilled() {
 }
 
 #[test]
+fn the_verdict_warns_only_against_the_stops_of_needed_nodes() {
+    let filling = |may_stop| Facts { filling: ids([4]), may_stop, ..well(5) };
+    let sentence = "All data is safe. node-4 is being filled: keep node-1 and node-2 running.";
+    check(&filling(ids(3..=5)), Severity::Warn, "node-filling", sentence);
+    let sentence = "All data is safe. node-4 is being filled.";
+    check(&filling(ids(1..=5)), Severity::Warn, "node-filling", sentence);
+}
+
+#[test]
 fn a_running_transition_needs_no_action() {
     let code = "change-running";
     let facts = Facts { change: Some(change([6])), ..well(5) };

@@ -88,7 +88,8 @@ pub fn node_filling(facts: &Facts) -> Option<Finding> {
         return None;
     }
     let (names, count) = (list(&facts.filling, "and"), facts.filling.len());
-    let act = format!("{names} {} being filled: stop no other node.", are(count));
+    let act =
+        facts.with_stop_warning(&format!("{names} {} being filled", are(count)), &facts.filling);
     let (fewest, wanted) = facts.copies.fewest;
     let why = format!(
         "Until then some partitions have {fewest} of their {wanted} copies. {}",

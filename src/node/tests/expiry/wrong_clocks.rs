@@ -11,7 +11,7 @@ use crate::runtime::instruments::PlantedBug;
 use crate::tests::exact::leader;
 use crate::tests::lists::all_of;
 use crate::tests::touches::touch;
-use crate::tests::world::{World, keys, needs_rule, values_of};
+use crate::tests::world::{World, address, keys, needs_rule, values_of};
 use starling_protocol::operation::Condition;
 use starling_types::KeyPath;
 
@@ -56,6 +56,55 @@ async fn a_leader_whose_clock_jumps_ahead_removes_nothing() {
         taken.is_err() && is_shown && shows_all(&world, 1, &keys).await
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_clock_is_seconds_off_keeps_a_lock_for_its_ttl() {
+    for ahead_ms in [700, 4_000, -700, -4_000] {
+        needs_rule(PlantedBug::SecondsOfSkewTolerated, async |world| {
+            make_exact(&world).await;
+            let lock = keys(1).remove(0);
+            let take = || world.put(1, &lock, "me").ttl("6s").only_if(Condition::NothingLive);
+            take().ok().await;
+            world.clock(leader(&world, 1).await.expect("it has a leader")).set_ahead(ahead_ms);
+            sleep(Duration::from_millis(5_800)).await;
+            let is_held = take().send().await.is_err();
+            sleep(Duration::from_millis(400)).await;
+            is_held && take().send().await.is_ok()
+        })
+        .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_value_vanishes_through_a_node_whose_clock_is_seconds_off() {
+    for ahead_ms in [4_000, -4_000] {
+        needs_rule(PlantedBug::SecondsOfSkewTolerated, async |world| {
+            let keys = keys(12);
+            world.clock(3).set_ahead(ahead_ms);
+            sleep(Duration::from_secs(5)).await;
+            for (number, key) in keys.iter().enumerate() {
+                world.put(1 + number % 3, key, VALUE).ttl("3s").ok().await;
+            }
+            shows_all(&world, 3, &keys).await && shows_all(&world, 1, &keys).await
+        })
+        .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_right_clock_behind_slow_links_is_never_outvoted() {
+    let world = three().await;
+    let slow = Duration::from_millis(1_500);
+    for peer in [1, 2] {
+        world.network.delay(&address(peer), &address(3), slow..=slow);
+    }
+    for _ in 0..600 {
+        sleep(Duration::from_millis(100)).await;
+        for i in 1..=3 {
+            assert!(!world.member(i).node.runtime.is_clock_outvoted(), "node {i}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -80,7 +80,7 @@ fn a_report_names_the_failed_condition_or_else_a_bound_without_a_field() {
         ),
         (
             r#"{"increment": {"/n": -9}, "at_least": {"/m": 0}}"#,
-            "done at_least of /m limits nothing, because the value has no such field. Check the spelling of the path",
+            "done at_least of /m can't be checked, because the result has no such field. Check the spelling of the path, or increment the field by 0",
         ),
         (r#"{"increment": {"/m": 1}, "at_most": {"/m": 5}}"#, "done "),
         (

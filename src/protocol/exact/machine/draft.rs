@@ -12,7 +12,7 @@ use crate::exact::command::{
     TransactionTerms,
 };
 use crate::exact::rows::{RowName, StateRow};
-use starling_types::{ACCOUNTS_SINCE, FIELD_CONDITIONS_SINCE, Key, Lifespan};
+use starling_types::{ACCOUNTS_SINCE, FIELD_CONDITIONS_SINCE, Key, Lifespan, STRICT_BOUNDS_SINCE};
 
 /// The keys that a transaction has written so far, before it is known to succeed.
 pub(super) struct Draft<'a> {
@@ -131,9 +131,12 @@ impl<'a> Draft<'a> {
                 if self.terms.level >= FIELD_CONDITIONS_SINCE {
                     self.notes.extend(note.map(|note| (place, note)));
                 }
+                // If an edit with a result has a note, the result lacks the field of a bound.
+                let is_strict = self.terms.level >= STRICT_BOUNDS_SINCE;
+                let result = result.filter(|_| !is_strict || note.is_none());
                 let edited;
                 (edited, counters) = result.ok_or(OperationFailure::Condition)?;
-                if edit.is_check() {
+                if edit.is_check() && (is_strict || edit.has_expect()) {
                     return Ok((self.checked(before), counters));
                 }
                 (Some(edited), lifespan)

@@ -28,14 +28,14 @@ pub(super) struct NewPositions {
     /// The first key that exceeds the budget ([`MOST_ROW_BYTES`]). All later keys are omitted too.
     pub left_out: Option<Key>,
     /// The number of values that could not be parsed, or had an array truncated.
-    skipped: u64,
+    pub skipped: u64,
 }
 
 /// The positions of one key in one index.
-struct KeyPositions {
-    index: IndexName,
-    id: IndexId,
-    key: Key,
+pub(super) struct KeyPositions {
+    pub index: IndexName,
+    pub id: IndexId,
+    pub key: Key,
     /// Sorted.
     positions: Vec<Bytes>,
     /// The positions that no other key may have.
@@ -45,12 +45,13 @@ struct KeyPositions {
 /// Two keys that would share a unique term.
 pub(super) struct Duplicate {
     pub index: IndexName,
+    pub id: IndexId,
     pub holder: Key,
     pub key: Key,
 }
 
 impl NewPositions {
-    fn of<'a>(
+    pub fn of<'a>(
         values: impl Iterator<Item = (&'a Key, Option<&'a Value>)>,
         indexes: &[&DeclaredIndex],
     ) -> Self {
@@ -78,7 +79,7 @@ impl NewPositions {
         new
     }
 
-    fn claims(&self) -> impl Iterator<Item = (&KeyPositions, &Bytes)> {
+    pub fn claims(&self) -> impl Iterator<Item = (&KeyPositions, &Bytes)> {
         self.all.iter().flat_map(|of_key| of_key.claims.iter().map(move |claim| (of_key, claim)))
     }
 }
@@ -110,7 +111,11 @@ impl StateMachine {
         let left_out = self.first_without_room(&changed);
         changed.retain(|key| has_room(key, left_out));
         let new = match &command.work {
-            Work::Transaction(transaction) => self.possible_claims(transaction, time_ms),
+            Work::Transaction(transaction) => {
+                let (compared, _) = self.keys_to_compare(transaction, time_ms);
+                needed.extend(compared.into_iter().map(|key| RowName::Value(key.clone())));
+                self.possible_claims(transaction, time_ms)
+            }
             Work::BuildIndex(step) => {
                 needed.extend(self.unchanged(step).map(|key| RowName::Value(key.clone())));
                 changed.extend(self.unchanged(step).filter(is_expired));
@@ -203,6 +208,7 @@ impl StateMachine {
             if let Some(holder) = claimed.insert((id, claim), key).or(stored) {
                 return Err(Duplicate {
                     index: index.clone(),
+                    id: *id,
                     holder: holder.clone(),
                     key: key.clone(),
                 });
@@ -298,14 +304,14 @@ impl StateMachine {
         self.set(RowName::Indexes, Some(StateRow::Indexes(indexes)));
     }
 
-    fn indexes(&self) -> Option<&GroupIndexes> {
+    pub(super) fn indexes(&self) -> Option<&GroupIndexes> {
         match self.head.has_indexes().then(|| self.row(&RowName::Indexes))? {
             Some(StateRow::Indexes(indexes)) => Some(indexes),
             _ => None,
         }
     }
 
-    fn kept_indexes(&self) -> Vec<&DeclaredIndex> {
+    pub(super) fn kept_indexes(&self) -> Vec<&DeclaredIndex> {
         self.indexes().map(|indexes| indexes.kept().collect()).unwrap_or_default()
     }
 

@@ -35,8 +35,12 @@ impl StateMachine {
             None => {
                 let mut notes = Vec::new();
                 let end = self.transact(transaction, time_ms, &mut notes);
-                let is_kept =
-                    !matches!(end, TransactionEnd::ReceiptsFull | TransactionEnd::AccountFull);
+                let is_kept = !matches!(
+                    end,
+                    TransactionEnd::ReceiptsFull
+                        | TransactionEnd::AccountFull
+                        | TransactionEnd::IndexBuilding(_)
+                );
                 if let Some(intent) = intent.filter(|_| is_kept) {
                     self.keep_named(intent, &end, notes.clone(), terms, time_ms);
                 }

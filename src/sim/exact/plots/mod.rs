@@ -1,7 +1,9 @@
 //! A plot is a scripted scenario. It injects faults at a moment that random runs don't hit, and checks the documented
 //! guarantee for that case.
 
+mod clocks;
 mod drops;
+mod full_disks;
 mod losses;
 mod requests;
 mod restores;
@@ -26,7 +28,7 @@ type Played = Result<(), Violation>;
 type Plot = for<'a> fn(&'a Stage, bool) -> BoxFuture<'a, Played>;
 
 /// Each plot with the size of its cluster.
-const PLOTS: [(usize, Plot); 16] = [
+const PLOTS: [(usize, Plot); 20] = [
     (5, |stage, _| Box::pin(losses::leavers_are_cut_off(stage))),
     (3, |stage, is_damaged| Box::pin(losses::the_latest_copies_are_hurt(stage, is_damaged))),
     (5, |stage, _| Box::pin(losses::a_founder_is_alone(stage))),
@@ -43,6 +45,10 @@ const PLOTS: [(usize, Plot); 16] = [
     (5, |stage, _| Box::pin(losses::the_founder_dies(stage))),
     (5, |stage, _| Box::pin(requests::the_voters_lose_their_links(stage))),
     (5, |stage, is_exact| Box::pin(drops::a_bucket_is_dropped(stage, is_exact))),
+    (3, |stage, is_ahead| Box::pin(clocks::some_are_seconds_off(stage, is_ahead))),
+    (2, |stage, is_ahead| Box::pin(clocks::some_are_seconds_off(stage, is_ahead))),
+    (4, |stage, is_ahead| Box::pin(clocks::some_are_seconds_off(stage, is_ahead))),
+    (3, |stage, has_reserve| Box::pin(full_disks::two_of_three_are_full(stage, has_reserve))),
 ];
 
 /// This many consecutive seeds cover both variants of every plot.
@@ -53,6 +59,7 @@ pub(super) fn run(seed: u64, options: &Options) -> RunOutcome {
     let (nodes, plot) = PLOTS[number as usize / 2];
     let scenario = Scenario {
         nodes,
+        replication_factor: nodes.min(3) as u8,
         spares: 0,
         clocks: vec![(0, 0); nodes],
         upgraded_at_ms: vec![0; nodes],

@@ -241,7 +241,7 @@ async fn a_recovery_goes_on_after_a_failed_bucket_and_shows_the_state_of_each() 
     new.put("shop/early", json!({"mail": "a"})).await;
     let (states, told) = new.backup(1, "recover --yes").await;
     assert_eq!(new.values("invoices").await, json!({"k": {"mail": "a"}}));
-    for state in ["fine: 1 key\n", "invoices: 1 key\n", "shop: FAILED, with its 2 keys"] {
+    for state in ["fine: 1 key\n", "invoices: 1 key\n", "shop: 1 key; 1 LACKING"] {
         assert!(states.contains(state), "{states}");
     }
     assert!(told.contains("`starling backup recover` with --yes"), "{told}");

@@ -1,10 +1,11 @@
 use proptest::prelude::{Just, Strategy, prop_assert, prop_oneof};
 
 use super::*;
+use crate::causality::Text;
 use crate::cluster::StateStamp;
 use crate::exact::{BuildStep, GroupBuild, GroupIndexes};
 use crate::index::{DeclaredIndex, IndexDefinition, IndexId, Term, ValueTerms};
-use starling_types::{ClusterId, Epoch, IndexName, RecoveryNumber};
+use starling_types::{ClusterId, Epoch, FeatureLevel, IndexName, RecoveryNumber};
 
 const ID: IndexId = IndexId([1; 8]);
 
@@ -163,9 +164,105 @@ fn deleting_an_unindexed_duplicate_keeps_the_other_keys_entry() {
     bucket.apply(declare(1, vec![by_mail(true)]));
     bucket.apply(bucket.next_step().expect("it is being built"));
     bucket.run(vec![operation("b", KeyAction::Delete)]);
-    assert_eq!(bucket.run(vec![mail("c", 1)]), not_unique(0));
     bucket.build_all();
+    assert_eq!(bucket.run(vec![mail("c", 1)]), not_unique(0));
     assert_eq!((bucket.build(), bucket.entries()), (Some(&GroupBuild::Ended), vec![key("a")]));
+}
+
+#[test]
+fn during_a_build_only_a_write_with_a_new_term_waits() {
+    let mut bucket = TestBucket::with_era();
+    bucket.run(vec![mail("a", 1), mail("b", 2), mail("c", 3), mail("d", 4)]);
+    bucket.apply(declare(1, vec![by_mail(true)]));
+    bucket.apply(bucket.next_step().expect("it is being built"));
+    let waits = TransactionEnd::IndexBuilding(by_mail(true).name);
+    for write in [mail("e", 1), mail("e", 3), mail("e", 9), mail("a", 3), mail("b", 3)] {
+        assert_eq!(bucket.run(vec![write]), waits);
+    }
+    let without_term = put_json("e", "{}".into(), "none");
+    for write in [mail("a", 1), mail("c", 3), without_term, operation("d", KeyAction::Delete)] {
+        assert!(is_done(&bucket.run(vec![write])));
+    }
+    let intent = Some(Intent { key: 7, request: 7 });
+    let first = Transaction { intent, ..bucket.request(vec![mail("f", 9)]) };
+    assert_eq!(bucket.send(&first), Some(waits));
+    bucket.build_all();
+    let repeated = Transaction { intent, ..bucket.request(vec![mail("f", 9)]) };
+    assert!(bucket.send(&repeated).is_some_and(|end| is_done(&end)));
+    assert_eq!(bucket.run(vec![mail("g", 3)]), not_unique(0));
+}
+
+#[test]
+fn a_built_index_checks_in_place_of_a_narrower_one() {
+    for (prefix, fields, waits) in [("u", &["/mail", "/shop"][..], false), ("", &["/mail"], true)] {
+        let mut bucket = TestBucket::with_unique_index();
+        bucket.run(vec![mail("u1", 1)]);
+        let definition =
+            IndexDefinition::new(fields, true).and_then(|it| it.with_prefix(prefix.into()));
+        let successor = DeclaredIndex {
+            id: IndexId([2; 8]),
+            definition: definition.expect("valid"),
+            ..by_mail(true)
+        };
+        bucket.apply(declare(2, vec![by_mail(true), successor]));
+        assert_eq!(bucket.run(vec![mail("u2", 1)]), not_unique(0));
+        assert_eq!(is_done(&bucket.run(vec![mail("u2", 2)])), !waits, "{fields:?}");
+    }
+}
+
+#[test]
+fn a_value_that_hides_its_terms_is_refused() {
+    let mut bucket = TestBucket::with_unique_index();
+    let mut compressed = mail("a", 1);
+    if let KeyAction::Put(value, _) = &mut compressed.action {
+        value.content_encoding = Some(Text::from_static("gzip"));
+    }
+    let long = format!(r#"{{"mail": {:?}, "shop": 1}}"#, Vec::from_iter(0..257));
+    let invalid = r#" { "mail": 1, "shop": 1, "x": NaN}"#.into();
+    let typed = |body: &'static str, media_type| {
+        let content_type = Some(Text::from_static(media_type));
+        operation(
+            "a",
+            KeyAction::Put(
+                Value { body: body.into(), content_type, ..Value::default() },
+                Lifespan::Endless,
+            ),
+        )
+    };
+    for sound in
+        [typed("5", "application/json"), typed("{\"a\":1}\n{\"a\":2}", "application/x-ndjson")]
+    {
+        assert!(is_done(&bucket.run(vec![sound])));
+    }
+    let unquoted = typed("{mail: 1}", "application/json; charset=utf-8");
+    for hiding in
+        [compressed, unquoted, put_json("a", long, "none"), put_json("a", invalid, "none")]
+    {
+        let end = bucket.run(vec![mail("b", 255), operation("b", KeyAction::Delete), hiding]);
+        assert_eq!(end, TransactionEnd::Unindexable(2, by_mail(true).name));
+    }
+    assert!(is_done(&bucket.run(vec![put("a", "none")])), "a plain text has no fields");
+}
+
+#[test]
+fn entries_of_level_5_keep_their_rules() {
+    let mut bucket = TestBucket::with_era();
+    bucket.run(vec![mail("a", 1)]);
+    bucket.apply(declare(1, vec![by_mail(true)]));
+    let edit = |source: &'static str| {
+        let action =
+            KeyAction::Edit { source: source.into(), lifespan: Lifespan::Kept, most_bytes: 999 };
+        operation("n", action)
+    };
+    let mistyped = edit(r#"{"increment": {"/left": -1}, "at_least": {"/lft": 0}}"#);
+    for write in [mail("b", 1), mistyped, edit(r#"{"at_most": {"/left": 0}}"#)] {
+        for (level, writes) in [(6, false), (5, true)] {
+            let (mut request, before) = (bucket.request(vec![write.clone()]), bucket.head.revision);
+            request.terms.level = FeatureLevel::new(level);
+            bucket.send(&request);
+            assert_eq!(bucket.head.revision > before, writes, "{write:?} at level {level}");
+        }
+    }
 }
 
 #[test]

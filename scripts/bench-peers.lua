@@ -1,1 +1,0 @@
-../benches/bench-peers.lua

@@ -1,1 +1,0 @@
-../tests/checks/check-ui.py

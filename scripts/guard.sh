@@ -1,1 +1,0 @@
-../benches/guard.sh
