@@ -182,6 +182,8 @@ pub const STRICT_BOUNDS_SINCE: FeatureLevel = FeatureLevel(6);
 pub const SHARED_SETTINGS_SINCE: FeatureLevel = FeatureLevel(6);
 
 impl FeatureLevel {
+    pub const OLDEST: Self = Self(5);
+
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 8] =
         ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"];
