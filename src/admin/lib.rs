@@ -9,7 +9,6 @@ pub mod buckets;
 pub mod client;
 pub mod dump;
 pub mod errors;
-pub mod features;
 pub mod indexes;
 pub mod limits;
 pub mod node_clock;

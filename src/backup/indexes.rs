@@ -7,7 +7,6 @@ use serde_json::{Map, Value, json};
 
 use super::properties::send_between_transitions;
 use starling_admin::client::{Client, json as json_of, read};
-use starling_admin::features::INDEXES;
 use starling_admin::indexes::{self as builds, BuildEnd};
 use starling_admin::note;
 use starling_api::codes::Code;
@@ -141,7 +140,7 @@ async fn send(
     if response.header("starling-error") == Some(Code::IndexFailed.name()) {
         return Ok(());
     }
-    INDEXES.explain(client, json_of(&response)).await.map(drop)
+    json_of(&response).map(drop)
 }
 
 fn declarations(properties: &Value) -> impl Iterator<Item = (&String, &Value)> {
@@ -171,7 +170,6 @@ pub fn patch(present: &Value, saved: &Value) -> Map<String, Value> {
         let mut declaration = saved["indexes"][name].clone();
         if let Some(parts) = declaration.as_object_mut() {
             parts.entry("unique").or_insert(false.into());
-            // Older releases refuse this member.
             if !present["indexes"][name]["prefix"].is_null() {
                 parts.entry("prefix").or_insert("".into());
             }

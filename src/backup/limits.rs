@@ -11,7 +11,6 @@ use tokio::time::timeout;
 
 use super::properties::send_between_transitions;
 use starling_admin::client::{Client, json as json_of};
-use starling_admin::features::LIMITS;
 use starling_admin::note;
 use starling_types::Bucket;
 
@@ -101,7 +100,6 @@ impl SavedLimits {
         let body = json!({"limits": patch});
         let request = || client.request("PATCH", &path).json(&body);
         let response = send_between_transitions(client, bucket, request).await?;
-        let changed = LIMITS.explain(client, json_of(&response)).await;
-        changed.map(drop).context("its keys are restored, but its limits can't be set")
+        json_of(&response).map(drop).context("its keys are restored, but its limits can't be set")
     }
 }

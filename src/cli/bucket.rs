@@ -17,7 +17,6 @@ use crate::client::NodeArgs;
 use crate::consent::{self, Consent};
 use crate::output::tell;
 use starling_admin::client::{json, send};
-use starling_admin::features::{LIMITS, SITES};
 use starling_admin::limits::{self, LimitArg};
 use starling_api::buckets::{BucketPatch, BucketView, BucketsView, Resolve};
 use starling_types::{Bucket, Level, Separator, SeparatorError, Ttl, TtlError};
@@ -227,11 +226,7 @@ async fn set(
         site::list::drain_others(&client, &of.bucket, wanted, !no_wait).await?;
     }
     let path = of.path() + if accept_loss { "?accept_loss=true" } else { "" };
-    match of.change(client.request("PATCH", &path).json(&patch)).await {
-        changed if patch.sites.is_some() => SITES.explain(&client, changed).await,
-        changed if patch.limits.is_some() => LIMITS.explain(&client, changed).await,
-        changed => changed,
-    }
+    of.change(client.request("PATCH", &path).json(&patch)).await
 }
 
 impl ChangeArgs {

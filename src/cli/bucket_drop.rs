@@ -14,7 +14,6 @@ use crate::client::NodeArgs;
 use crate::consent::{self, Consent};
 use starling_admin::client::{Client, json as json_of, problem, read, send};
 use starling_admin::errors::WrongUsage;
-use starling_admin::features::ClusterCounters;
 use starling_admin::pages::Pages;
 use starling_api::buckets::{BucketView, BucketsView, DroppingView};
 use starling_types::{Bucket, NodeId};
@@ -115,7 +114,8 @@ async fn wait(client: &Client, bucket: &Bucket, dropping: DroppingView) -> anyho
 
 /// How many drops have ended, according to the responding node.
 async fn finished_drops(client: &Client) -> anyhow::Result<u64> {
-    Ok(client.get_patiently::<ClusterCounters>("/v1/cluster").await?.finished_drops)
+    let cluster = client.get_patiently::<Value>("/v1/cluster").await?;
+    read(&cluster["finished_drops"])
 }
 
 /// Begins the drop. A request whose outcome is unknown is not sent again: it might drop keys that were written since.

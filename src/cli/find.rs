@@ -9,7 +9,6 @@ use serde_json::value::RawValue;
 use super::exit::{CODES, Outcome};
 use super::list::KeyLinesArgs;
 use crate::client::NodeArgs;
-use starling_admin::features::INDEXES;
 use starling_admin::pages::Pages;
 use starling_types::{Bucket, IndexName};
 
@@ -59,13 +58,13 @@ pub(super) async fn run(mut args: FindArgs) -> anyhow::Result<Outcome> {
     let equal: Vec<String> = args.equal.iter().map(|value| as_json(value)).collect();
     let equal = (!equal.is_empty()).then(|| format!("[{}]", equal.join(",")));
     let [start, end] = [&args.start, &args.end].map(|bound| bound.as_deref().map(as_json));
-    let pages = Pages::of_index(client.clone(), &args.bucket, &args.index)
+    let pages = Pages::of_index(client, &args.bucket, &args.index)
         .with("equal", equal.as_deref().map(OsStr::new))
         .with("start", start.as_deref().map(OsStr::new))
         .with("end", end.as_deref().map(OsStr::new))
         .with("prefix", args.prefix.as_deref())
         .with("reverse", args.reverse.then_some(OsStr::new("true")));
-    INDEXES.explain(&client, args.lines.print(pages).await).await
+    args.lines.print(pages).await
 }
 
 /// Removes the flag `-0` from the values, where clap puts it as a negative number. After `--`, it is a value.

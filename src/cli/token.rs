@@ -14,7 +14,6 @@ use starling_admin::client::{
     Client, MAYBE_DONE, json as json_of, problem, read, send, send_write,
 };
 use starling_admin::errors::WrongUsage;
-use starling_admin::features::{ISOLATION, LIMITS, SITES};
 use starling_admin::limits::{self, LimitArg};
 use starling_api::tokens::{MadeToken, TokenPatch, TokenRequest, TokenView, TokensView};
 use starling_types::{BucketPattern, CallerName, Right, Rights};
@@ -132,18 +131,12 @@ async fn create(args: CreateArgs) -> anyhow::Result<()> {
     let client = node.client()?;
     let rights =
         if rights.is_empty() { vec![default_right(&client, &name).await?] } else { rights };
-    let is_for_site = rights.contains(&Right::Replicate);
     let rights = Rights::try_from(rights.into_iter().collect::<std::collections::BTreeSet<_>>())?;
     let buckets = (!buckets.is_empty()).then_some(buckets);
     let limits = limits::patch(&limit);
     let request =
         TokenRequest { name, rights, buckets, expires, certificate, limits, prefix, isolated };
-    let answer = match client.post_json("/v1/tokens", &request).await {
-        sent if request.limits.is_some() => LIMITS.explain(&client, sent).await?,
-        sent if isolated || request.prefix.is_some() => ISOLATION.explain(&client, sent).await?,
-        sent if is_for_site => SITES.explain(&client, sent).await?,
-        sent => sent?,
-    };
+    let answer = client.post_json("/v1/tokens", &request).await?;
     if json {
         return Ok(output::write_json(&answer)?);
     }
@@ -195,7 +188,7 @@ async fn set(args: &TokenSetArgs) -> anyhow::Result<()> {
     let path = format!("/v1/tokens/{}", find(&tokens, &args.token)?[0].id);
     let patch = TokenPatch { limits: limits::patch(&args.limit).map(Some) };
     let response = send(client.request("PATCH", &path).json(&patch)).await?;
-    let changed = LIMITS.explain(&client, json_of(&response)).await?;
+    let changed = json_of(&response)?;
     output::show(&changed, args.json, |token: &TokenView| render(std::slice::from_ref(token)))
 }
 

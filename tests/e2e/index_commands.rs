@@ -429,20 +429,6 @@ async fn create_outlasts_an_absent_node_and_notices_a_drop_or_a_change() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_of_an_older_release_is_named_as_the_cause() {
-    let terminal = fake_node(|method, path| match (method, path) {
-        (Method::GET, "/v1/cluster") => (200, json!({"feature_level": 2})),
-        (Method::GET, "/v1/buckets/b") => (200, properties(None)),
-        (Method::GET, _) => (404, Value::Null),
-        _ => (400, Value::Null),
-    })
-    .await;
-    for line in ["index create b i /a", "index drop b i", "index list b", "find b i"] {
-        terminal.fails(line, &["can't have indexes yet", "0.4.0"]).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_prefix_is_declared_shown_restored_and_removed() {
     let cluster = Cluster::start(1).await;
     let terminal = Terminal::at(cluster.http(0));

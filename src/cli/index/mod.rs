@@ -14,7 +14,6 @@ use crate::exit::Outcome;
 use crate::output::{self, tell};
 use crate::table::{Align, Table};
 use starling_admin::client::{Client, json as json_of, read};
-use starling_admin::features::{INDEX_PREFIXES, INDEXES};
 use starling_admin::indexes::{self as builds, describe};
 use starling_admin::pages::Pages;
 use starling_admin::words::shown;
@@ -91,7 +90,7 @@ async fn create(CreateArgs { index, fields, unique, prefix }: CreateArgs) -> any
     let prefix = prefix.or_else(|| old.map(|old| old.prefix.clone())).unwrap_or_default();
     let declaration = IndexView { fields, unique, prefix };
     index.ask_about_uniqueness(&before, Some(&declaration)).await?;
-    let declared = index.patch(&client, patch_of(old, &declaration)).await?;
+    let declared = index.patch(&client, patch_of(&declaration)).await?;
     if let Some(old) = before.former_indexes.get(name).or(old).filter(|old| **old != declaration) {
         tell!("starling: this replaces the index {}", describe(name.as_str(), old));
     }
@@ -124,14 +123,9 @@ async fn create(CreateArgs { index, fields, unique, prefix }: CreateArgs) -> any
     Ok(())
 }
 
-/// The merge patch that turns the old declaration into the new one. A patch keeps what it omits.
-fn patch_of(old: Option<&IndexView>, new: &IndexView) -> Value {
-    let mut patch = json!({"fields": new.fields, "unique": new.unique});
-    // Older releases refuse this member.
-    if old.into_iter().chain([new]).any(|it| !it.prefix.is_empty()) {
-        patch["prefix"] = new.prefix.as_str().into();
-    }
-    patch
+/// The merge patch that sets a declaration. It has every member, because a patch keeps what it omits.
+fn patch_of(index: &IndexView) -> Value {
+    json!({"fields": index.fields, "unique": index.unique, "prefix": index.prefix})
 }
 
 async fn drop_index(index: &NamedIndexArgs) -> anyhow::Result<()> {
@@ -139,7 +133,6 @@ async fn drop_index(index: &NamedIndexArgs) -> anyhow::Result<()> {
     let (client, bucket) = (of.node.client()?, &of.bucket);
     let before: BucketView<String> = client.get(&of.path()).await?;
     if before.indexes.is_empty() {
-        INDEXES.require(&client).await?;
         bail!("bucket {bucket} has no index {name}, and no other index");
     }
     if !before.indexes.contains_key(name) {
@@ -157,10 +150,7 @@ async fn drop_index(index: &NamedIndexArgs) -> anyhow::Result<()> {
 async fn list(args: &IndexedBucketArgs) -> anyhow::Result<()> {
     let client = args.node.client()?;
     let properties = client.get_json(&args.path()).await?;
-    let BucketView::<String> { indexes, hint, .. } = read(&properties)?;
-    if indexes.is_empty() {
-        INDEXES.require(&client).await?;
-    }
+    let BucketView::<String> { hint, .. } = read(&properties)?;
     if let Some(hint) = hint {
         tell!("starling: {}", escape_line(&hint));
     }
@@ -204,11 +194,10 @@ impl NamedIndexArgs {
 
     /// Changes the index's declaration, or drops it with `null`. Returns the bucket's properties.
     async fn patch(&self, client: &Client, declaration: Value) -> anyhow::Result<Value> {
-        let feature = if declaration["prefix"].is_null() { &INDEXES } else { &INDEX_PREFIXES };
         let (path, patch) = (self.of.path(), json!({"indexes": {self.name.as_str(): declaration}}));
         let response =
             client.send_patiently(|| client.request("PATCH", &path).json(&patch)).await?;
-        feature.explain(client, json_of(&response)).await
+        json_of(&response)
     }
 }
 

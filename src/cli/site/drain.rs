@@ -10,7 +10,6 @@ use super::list::SiteNames;
 use super::{SITES_PATH, status};
 use crate::output::tell;
 use starling_admin::client::{Client, read};
-use starling_admin::features::SITES;
 use starling_admin::polling::{self, NotYet};
 use starling_api::sites::{PullState, PullView, SitesView};
 use starling_types::{Bucket, SiteName};
@@ -61,7 +60,7 @@ pub(crate) async fn drain(
 ) -> anyhow::Result<()> {
     let (begun, mut stuck_since) = (Instant::now(), BTreeMap::new());
     // Fail at once if no node responds.
-    SITES.explain(client, client.get_patiently::<SitesView>(SITES_PATH).await).await?;
+    client.get_patiently::<SitesView>(SITES_PATH).await?;
     let check = async || {
         let waited = begun.elapsed();
         let lags = lags(&read(&polling::fetch(client, SITES_PATH).await?)?, (sites, only), waited);

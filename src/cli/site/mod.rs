@@ -20,7 +20,6 @@ use crate::output;
 use starling_admin::access::read_flag_file;
 use starling_admin::client::{Client, problem, send};
 use starling_admin::errors::{Refused, WrongUsage};
-use starling_admin::features::SITES;
 use starling_admin::scheme::{SchemeRule, advise_on_plain_port};
 use starling_admin::sites::SITES_PATH;
 use starling_api::sites::{SiteChange, SiteView, SitesView};
@@ -119,7 +118,7 @@ async fn add(args: &AddSiteArgs) -> anyhow::Result<()> {
     };
     let client = if rule.has_token { args.node.client_for_token()? } else { args.node.client()? };
     let name = &args.name;
-    match change(&client, client.request("PUT", &path(name)).json(&address)).await {
+    match change(client.request("PUT", &path(name)).json(&address)).await {
         Err(error) if error.is::<Refused>() => return Err(advise_on_plain_port(error, "--url")),
         changed => changed?,
     }
@@ -130,7 +129,7 @@ async fn copy(SiteArgs { name, node }: &SiteArgs) -> anyhow::Result<()> {
     let client = node.client()?;
     let site = fetch_site(&client, name).await?;
     require_shared(name, &site)?;
-    change(&client, client.request("POST", &format!("{}/copy", path(name)))).await?;
+    change(client.request("POST", &format!("{}/copy", path(name)))).await?;
     Ok(output::write_line(&format!(
         "copying {} from {name}; `starling site wait {name}` waits for the end",
         list::join(site.buckets.keys())
@@ -151,21 +150,19 @@ async fn remove(args: &RemoveSiteArgs) -> anyhow::Result<()> {
         consent::ask(&format!("remove site {name}. {effect}")).await?;
     }
     drain::drain(&client, (&[name.clone()].into(), None), !args.no_wait).await?;
-    change(&client, client.request("DELETE", &path(name))).await?;
+    change(client.request("DELETE", &path(name))).await?;
     Ok(output::write_line(&format!("removed site {name}"))?)
 }
 
 /// Sends a request whose response has no body.
-async fn change(client: &Client, request: Request) -> anyhow::Result<()> {
+async fn change(request: Request) -> anyhow::Result<()> {
     let response = send(request).await?;
-    if response.status.is_success() {
-        return Ok(());
-    }
-    SITES.explain(client, Err(problem(&response))).await
+    ensure!(response.status.is_success(), problem(&response));
+    Ok(())
 }
 
 async fn fetch_site(client: &Client, name: &SiteName) -> anyhow::Result<SiteView> {
-    find(SITES.explain(client, client.get(SITES_PATH).await).await?, name)
+    find(client.get(SITES_PATH).await?, name)
 }
 
 fn find(mut all: SitesView, name: &SiteName) -> anyhow::Result<SiteView> {

@@ -7,7 +7,6 @@ use super::{SITES_PATH, change, list};
 use crate::client::NodeArgs;
 use crate::consent::{self, Consent};
 use crate::output;
-use starling_admin::features::SITES;
 use starling_api::sites::{PullView, RolledBack, SitesView};
 
 #[derive(Args, Debug)]
@@ -20,13 +19,13 @@ pub(crate) struct RejoinArgs {
 
 pub(super) async fn run(args: &RejoinArgs) -> anyhow::Result<()> {
     let client = args.node.client()?;
-    let mut view: SitesView = SITES.explain(&client, client.get(SITES_PATH).await).await?;
+    let mut view: SitesView = client.get(SITES_PATH).await?;
     view.sites.retain(|_, site| !site.buckets.is_empty());
     ensure!(!view.sites.is_empty(), "this cluster shares no bucket, so it has nothing to rejoin");
     if let Some(doubt) = doubt(&view).filter(|_| !args.consent.yes) {
         consent::ask(&format!("rejoin, although {doubt}")).await?;
     }
-    change(&client, client.request("POST", "/v1/cluster/rejoin")).await?;
+    change(client.request("POST", "/v1/cluster/rejoin")).await?;
     let waits = view.sites.keys().map(|name| format!("`starling site wait {name}`"));
     let names = list::join(view.sites.keys());
     Ok(output::write_line(&format!(

@@ -12,7 +12,6 @@ use crate::output::{self, tell};
 use crate::table::{Align, Cell, Table};
 use starling_admin::client::{Client, read};
 use starling_admin::errors::in_one_line;
-use starling_admin::features::SITES;
 use starling_admin::sites::trouble;
 use starling_api::buckets::BucketsView;
 use starling_api::sites::{PullState, PullView, ReversePull, SiteView, SitesView};
@@ -32,7 +31,7 @@ pub(crate) struct SiteStatusArgs {
 
 pub(super) async fn run(args: &SiteStatusArgs) -> anyhow::Result<()> {
     let client = args.node.client()?;
-    let response = SITES.explain(&client, client.get_json(SITES_PATH).await).await?;
+    let response = client.get_json(SITES_PATH).await?;
     output::show(&response, args.json, render)?;
     let view: SitesView = read(&response)?;
     if args.json || view.sites.is_empty() {

@@ -10,7 +10,6 @@ use tokio::time::Instant;
 use super::{SiteArgs, find, list, require_shared};
 use crate::output;
 use starling_admin::client::{Client, read};
-use starling_admin::features::SITES;
 use starling_admin::polling::{self, NotYet};
 use starling_admin::sites::{SITES_PATH, missing};
 use starling_api::cluster::ClusterView;
@@ -68,10 +67,7 @@ pub(crate) async fn check(
     // A pull has caught up once its lag is at most `waited`. Measure `waited` before the request, so that a slow
     // response can't make a lagging pull pass.
     let waited = begun.elapsed();
-    let response = match polling::fetch(client, SITES_PATH).await {
-        Err(error) if error.is::<NotYet>() => return Err(error),
-        fetched => SITES.explain(client, fetched).await?,
-    };
+    let response = polling::fetch(client, SITES_PATH).await?;
     let site = find(read(&response)?, name)?;
     require_shared(name, &site)?;
     let Some(missing) = missing(name, &site, waited) else { return Ok(site) };
