@@ -19,5 +19,6 @@ pub mod progress;
 pub mod retry;
 pub mod scheme;
 pub mod sites;
+pub mod supported;
 pub mod transition;
 pub mod words;

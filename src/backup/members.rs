@@ -18,6 +18,7 @@ use super::documents::BackupPlan;
 use crate::properties::UntypedBuckets;
 use starling_admin::client::{Client, Endpoints, LONGEST, json, problem, read, send};
 use starling_admin::errors::in_one_line;
+use starling_admin::supported::read_supported;
 use starling_api::checkpoints::{CheckpointView, HoldView, SavedFile};
 use starling_api::cluster::{ClusterView, NodeRole, NodeState};
 use starling_types::{BackupId, NodeId};
@@ -140,7 +141,7 @@ impl BackupMembers {
     ) -> anyhow::Result<Self> {
         let client = nodes.client()?;
         let answer = client.send_again(|| client.request("GET", "/v1/cluster")).await?;
-        let mut cluster: ClusterView = parsed(&answer)?;
+        let mut cluster = read_supported(&json(&answer)?)?;
         nodes.locate(&mut cluster).await;
         // A node that has lost its disk is listed twice. The map keeps its last entry, which is the current one.
         let listed: BTreeMap<_, _> = cluster.nodes.iter().map(|node| (&node.id, node)).collect();

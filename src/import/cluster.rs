@@ -7,9 +7,10 @@ use time::format_description::well_known::Rfc3339;
 use tokio::time::Instant;
 
 use super::check::Limits;
-use starling_admin::client::{Client, json, read};
+use starling_admin::client::{Client, json};
 use starling_admin::node_clock::{NodeClock, TOLERANCE};
 use starling_admin::note;
+use starling_admin::supported::read_supported;
 use starling_admin::words::span;
 use starling_api::cluster::{ClusterView, NodeView};
 use starling_types::{NodeId, WRITTEN_SINCE, YIELDING_SINCE};
@@ -23,12 +24,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Fetches the cluster view, and warns about each node whose clock is wrong.
+    /// Fetches the cluster view, and warns about each node whose clock is wrong. Refuses an unsupported cluster.
     pub async fn fetch(client: &Client) -> anyhow::Result<Self> {
         let asked = Instant::now();
         let response = client.send_again(|| client.request("GET", "/v1/cluster")).await?;
         let ClusterView { cluster_id, limits, time, feature_level, nodes, .. } =
-            read(&json(&response)?)?;
+            read_supported(&json(&response)?)?;
         let clock = match time {
             Some(time) => {
                 let time = OffsetDateTime::parse(&time, &Rfc3339)

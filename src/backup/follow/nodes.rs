@@ -19,6 +19,7 @@ use crate::properties::UntypedBuckets;
 use starling_admin::client::{Client, Endpoints, json, problem, read, send};
 use starling_admin::node_clock::NodeClock;
 use starling_admin::progress::Progress;
+use starling_admin::supported::read_supported;
 use starling_api::buckets::GrantView;
 use starling_api::checkpoints::HistoryReport;
 use starling_api::cluster::{ClusterView, NodeRole, NodeState};
@@ -53,16 +54,14 @@ fn has_majority(view: &ClusterView) -> bool {
 }
 
 /// Fetches a node's view of the cluster, and returns when it was asked for. The node asks the others only if its clock
-/// is in doubt, or if it runs 0.4.0, which rejects `local`.
+/// is in doubt.
 async fn cluster_view(
     mut get: impl AsyncFnMut(&str) -> anyhow::Result<Answer>,
 ) -> anyhow::Result<(ClusterView, Instant)> {
     let (asked, response) = (Instant::now(), get("/v1/cluster?local=true").await?);
-    if response.status != StatusCode::BAD_REQUEST {
-        let view = read(&json(&response)?)?;
-        if ReportedTime::of(&view, asked)?.agrees_with(NodeClock::local()) {
-            return Ok((view, asked));
-        }
+    let view = read_supported(&json(&response)?)?;
+    if ReportedTime::of(&view, asked)?.agrees_with(NodeClock::local()) {
+        return Ok((view, asked));
     }
     let asked = Instant::now();
     Ok((read(&json(&get("/v1/cluster").await?)?)?, asked))

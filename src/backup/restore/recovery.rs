@@ -15,7 +15,7 @@ use crate::workspace::Workspace;
 use starling_admin::client::Endpoints;
 use starling_admin::errors::WrongUsage;
 use starling_admin::note;
-use starling_api::cluster::ClusterView;
+use starling_admin::supported::read_supported;
 
 /// The end of a recovery.
 #[derive(Default)]
@@ -42,7 +42,7 @@ pub async fn recover(
     mut approve: impl AsyncFnMut(RestorePlan<'_>) -> anyhow::Result<bool>,
 ) -> anyhow::Result<Recovery> {
     let client = nodes.client()?;
-    let own: ClusterView = client.get_patiently("/v1/cluster").await?;
+    let own = read_supported(&client.get_patiently("/v1/cluster").await?)?;
     let cluster = choose_cluster(target, options.cluster.as_deref(), &own.cluster_id).await?;
     let backup = target.latest_complete(&cluster).await?;
     let lacks_backup = backup.is_none() && target.expects_backups().await?;

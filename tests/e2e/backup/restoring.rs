@@ -247,6 +247,33 @@ async fn a_restore_waits_for_a_running_change_of_n_and_then_undoes_it() {
     assert_eq!((&shown["n"], &shown["next_n"]), (&json!(3), &Value::Null));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_below_the_oldest_feature_level_is_refused() {
+    let (cluster, at_cluster, target) = start().await;
+    fill(&cluster, "orders", 3, "quorum").await;
+    at_cluster.ends(0, &format!("backup create {target}")).await;
+    let export = cluster.folder().join("orders.jsonl").display().to_string();
+    at_cluster.ends(0, &format!("export orders {export}")).await;
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let shell =
+        Shell::new(cluster.folder()).with("STARLING_NODE", listener.local_addr().expect("bound"));
+    let node = || async { ([("content-type", "application/json")], r#"{"feature_level": 4}"#) };
+    tokio::spawn(axum::serve(listener, Router::new().fallback(node)).into_future());
+    for line in [
+        format!("backup create {target}"),
+        format!("backup follow {target}"),
+        format!("backup restore {target} --yes"),
+        format!("backup restore {target} --at latest --yes"),
+        format!("backup recover {target} --yes"),
+        format!("backup undo {target} orders --from 2020-01-01T00:00:00Z --yes"),
+        format!("import orders {export}"),
+    ] {
+        let (_, stderr) = shell.ends(1, &line).await;
+        assert!(stderr.contains("has feature level 4") && stderr.contains("0.6.0"), "{stderr}");
+    }
+}
+
 #[tokio::test]
 async fn a_stale_node_does_not_make_a_drop_look_finished() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
