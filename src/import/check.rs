@@ -27,8 +27,6 @@ pub struct Limits {
     pub is_exact: bool,
     /// Each value has to be a document.
     pub has_documents: bool,
-    /// The cluster's feature level allows yielding writes.
-    pub(super) can_yield: bool,
     /// The bucket uses `lww`, so a key shows only one of its versions.
     pub is_lww: bool,
     /// Some node's clock is wrong. That node may be the replica that computes a write's expiry date. The import could
@@ -44,7 +42,6 @@ impl Limits {
             needs_dates: false,
             is_exact: false,
             has_documents: false,
-            can_yield: false,
             is_lww: false,
             has_wrong_clock: false,
         }
@@ -63,6 +60,12 @@ impl Limits {
             is_lww: properties.resolve == "lww",
             ..self
         })
+    }
+
+    /// Whether a write has to yield, so that it can't replace a client's simultaneous write. Other kinds of bucket keep
+    /// both writes, or refuse one.
+    pub const fn needs_yielding(&self) -> bool {
+        (self.is_lww || self.has_documents) && !self.is_exact
     }
 
     pub(super) fn needing_dates(self, needs_dates: bool) -> Self {

@@ -13,14 +13,12 @@ use starling_admin::note;
 use starling_admin::supported::read_supported;
 use starling_admin::words::span;
 use starling_api::cluster::{ClusterView, NodeView};
-use starling_types::{NodeId, WRITTEN_SINCE, YIELDING_SINCE};
+use starling_types::NodeId;
 
 pub struct Cluster {
     pub cluster_id: String,
     pub limits: Limits,
     pub clock: NodeClock,
-    /// The cluster stores the date of a value's original write.
-    pub keeps_dates: bool,
 }
 
 impl Cluster {
@@ -28,7 +26,7 @@ impl Cluster {
     pub async fn fetch(client: &Client) -> anyhow::Result<Self> {
         let asked = Instant::now();
         let response = client.send_again(|| client.request("GET", "/v1/cluster")).await?;
-        let ClusterView { cluster_id, limits, time, feature_level, nodes, .. } =
+        let ClusterView { cluster_id, limits, time, nodes, .. } =
             read_supported(&json(&response)?)?;
         let clock = match time {
             Some(time) => {
@@ -39,12 +37,11 @@ impl Cluster {
             None => NodeClock::local(),
         };
         let mut limits = Limits::new(limits, clock.now());
-        limits.can_yield = feature_level >= YIELDING_SINCE.get();
         for (node, seconds) in nodes.iter().filter_map(wrong_clock) {
             note!(client, " warning: the clock of {node} is wrong by {}", span(seconds));
             limits = limits.with_wrong_clock();
         }
-        Ok(Self { cluster_id, limits, clock, keeps_dates: feature_level >= WRITTEN_SINCE.get() })
+        Ok(Self { cluster_id, limits, clock })
     }
 }
 

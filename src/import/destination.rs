@@ -6,13 +6,13 @@ use futures_util::{StreamExt, stream};
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 
+use super::Limits;
 use super::batches::{Batch, Batches};
 use super::place::Place;
 use super::present::Replacing;
 use super::reading::FoundEntry;
 use super::write::Write;
 use super::writer::{Conflicts, Writer};
-use super::{Limits, Yielding};
 use starling_admin::client::Client;
 use starling_admin::node_clock::NodeClock;
 use starling_types::{Bucket, Key, Level};
@@ -27,8 +27,6 @@ pub struct Destination {
     pub replacing: Replacing,
     pub limits: Limits,
     pub clock: NodeClock,
-    /// See [`super::Cluster::keeps_dates`].
-    pub keeps_dates: bool,
     /// Whether the writes that a unique index refuses are returned. Otherwise the first one stops the writing.
     pub sets_aside: bool,
 }
@@ -84,10 +82,11 @@ impl Destination {
         );
         let mut writer = writer.map_err(before_batch)?;
         writer.sets_aside = self.sets_aside;
-        if !matches!(self.replacing, Replacing::Everything | Replacing::Differing) {
-            writer.yielding = Yielding::where_needed(&self.client, &self.bucket, self.limits);
+        let spares_clients =
+            !matches!(self.replacing, Replacing::Everything | Replacing::Differing);
+        if spares_clients && self.limits.needs_yielding() {
+            writer.yield_to_clients();
         }
-        writer.check_batch_support().await;
         let batches =
             stream::unfold(batches, async |mut batches| Some((batches.next().await?, batches)));
         let (this, writer) = (&self, &writer);
@@ -101,9 +100,7 @@ impl Destination {
                 writer.wait_for_turn(&batch).await?;
                 let place = (&this.client, &this.bucket, this.level);
                 let left_out = this.replacing.select(place, &mut batch).await?;
-                if this.keeps_dates {
-                    batch.writes.values_mut().flatten().for_each(Write::keep_date);
-                }
+                batch.writes.values_mut().flatten().for_each(Write::keep_date);
                 Ok((left_out, writer.write(batch).await?))
             };
             let stopped = |error| Stopped { error, is_within_batch: true };

@@ -25,7 +25,6 @@ mod table;
 mod text;
 mod write;
 mod writer;
-mod yielding;
 
 use std::path::Path;
 
@@ -51,7 +50,6 @@ pub use self::table::backslashes::Escape;
 pub use self::table::layout::Spaces;
 pub use self::table::numbers::DecimalMark;
 pub use self::table::typed::ColumnTypes;
-pub use self::yielding::Yielding;
 use starling_admin::buckets::last_drop;
 use starling_admin::client::Client;
 use starling_admin::errors::WrongUsage;
@@ -98,7 +96,7 @@ pub async fn import(
 ) -> anyhow::Result<Imported> {
     let ImportOptions { bucket, path, about, replacing, jobs, level, .. } = options;
     let opened = Opened::open(path, &about, &client.progress)?;
-    let Cluster { cluster_id, limits, clock, keeps_dates } = Cluster::fetch(client).await?;
+    let Cluster { cluster_id, limits, clock } = Cluster::fetch(client).await?;
     let drop_before = last_drop(client, &bucket).await?;
     let target =
         Target { cluster: &cluster_id, bucket: &bucket, last_drop: drop_before, replacing, about };
@@ -127,7 +125,6 @@ pub async fn import(
         replacing,
         limits,
         clock,
-        keeps_dates,
         sets_aside: false,
     };
     let writing = destination.write_all(found, done, |batch| {

@@ -34,9 +34,6 @@ pub enum Replacing {
     NothingButListing,
 }
 
-/// The start of the error for a deleted key. Nodes before 0.6.0 have no field for that.
-const WAS_DELETED: &str = "the value was deleted";
-
 /// The state of a key that has a value.
 struct PresentKey {
     etag: String,
@@ -161,9 +158,7 @@ impl KeyInBucket {
             OperationResult::Siblings(found) => {
                 PresentKey { etag: found.etag, versions: found.versions }
             }
-            OperationResult::Failed(failed)
-                if failed.deleted.unwrap_or_else(|| failed.detail.starts_with(WAS_DELETED)) =>
-            {
+            OperationResult::Failed(failed) if failed.deleted == Some(true) => {
                 return Ok(Self::Deleted);
             }
             OperationResult::Failed(failed) if failed.status == 404 => return Ok(Self::Unwritten),

@@ -241,21 +241,19 @@ impl Write {
         Ok(self.version.body()?.map(Bytes::from))
     }
 
-    /// Builds a single request for the write. `knows_ttl` is false for a node of release 0.1.0, which does not support
-    /// `ttl`. The request then omits `ttl=none`.
+    /// Builds a single request for the write.
     pub(super) fn request(
         &self,
         client: &Client,
         (bucket, parameters): (&Bucket, &str),
-        (import, knows_ttl): (u128, bool),
+        import: u128,
         body: Option<Bytes>,
     ) -> Request {
         let name = client::KeyName::new(bucket.clone(), self.key.clone());
         let mut path = format!("{}?{parameters}", name.path("kv"));
 
         let method = if body.is_some() { "PUT" } else { "DELETE" };
-        let is_sent = |ttl: &&String| body.is_some() && (knows_ttl || *ttl != ENDLESS);
-        if let Some(ttl) = self.ttl.as_ref().filter(is_sent) {
+        if let Some(ttl) = self.ttl.as_ref().filter(|_| body.is_some()) {
             path += &format!("&ttl={ttl}");
         }
         let mut request = client.request(method, &path).timeout(LONGEST);

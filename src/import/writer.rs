@@ -1,7 +1,6 @@
 //! Writes batches, and retries transient failures.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
@@ -12,10 +11,9 @@ use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use tokio::sync::watch;
 
-use super::Yielding;
 use super::batches::Batch;
 use super::write::Write;
-use starling_admin::client::{Client, MAYBE_DONE, problem, send};
+use starling_admin::client::{Client, MAYBE_DONE, problem};
 use starling_admin::errors::{NotUnique, Refused, doubted};
 use starling_admin::note;
 use starling_admin::retry::{Patience, RATE_LIMITED, Retries, may_pass};
@@ -43,9 +41,6 @@ pub(super) struct Writer {
     parameters: String,
     /// Distinguishes the idempotency keys of this import from those of others.
     import: u128,
-    /// Nodes of release 0.1.0 know no batches.
-    takes_batches: AtomicBool,
-    pub(super) yielding: Yielding,
     pub(super) sets_aside: bool,
     /// How many batches have ended.
     ended: watch::Receiver<u64>,
@@ -66,19 +61,14 @@ impl Writer {
             is_exact,
             parameters: format!("timeout=30s{level}"),
             import: StdRng::try_from_rng(&mut SysRng)?.random(),
-            takes_batches: AtomicBool::new(true),
-            yielding: Yielding::default(),
             sets_aside: false,
             ended,
         })
     }
 
-    /// Checks whether the node supports batches. The result also matters for single writes: a node without batches is
-    /// too old to accept `ttl`.
-    pub(super) async fn check_batch_support(&self) {
-        let answer = send(self.client.request("HEAD", "/v1/batch")).await;
-        let is_old = answer.is_ok_and(|answer| answer.status == StatusCode::NOT_FOUND);
-        self.takes_batches.store(!is_old, Ordering::Relaxed);
+    /// Lets the simultaneous writes of clients win over this writer's.
+    pub(super) fn yield_to_clients(&mut self) {
+        self.parameters += "&yield=true";
     }
 
     /// Waits until the earlier batches that share keys with `batch` have finished.
@@ -95,30 +85,17 @@ impl Writer {
         self.wait_for_turn(&batch).await?;
         let is_large = batch.is_large();
         let mut left: Vec<VecDeque<Write>> = batch.writes.into_values().collect();
+        if is_large {
+            return self.count(self.write_one_by_one(left).await?);
+        }
         let mut retries = Retries::new(Patience::Brief);
         let mut conflicting = Vec::new();
         while !left.is_empty() {
-            if is_large || !self.takes_batches.load(Ordering::Relaxed) {
-                conflicting.extend(self.write_one_by_one(left).await?);
-                break;
-            }
             let asked = self.client.first();
-            let yields = self.yielding.parameter();
-            let Some(results) = self.send(&mut left, yields).await? else {
-                self.takes_batches.store(false, Ordering::Relaxed);
-                continue;
-            };
-            let mut codes = results.results.iter().filter_map(|result| match result {
-                OperationResult::Failed(failed) => Some(&*failed.code),
-                _ => None,
-            });
-            if codes
-                .clone()
-                .any(|code| self.yielding.is_refused(&self.client, &self.bucket, yields, code))
-            {
-                continue;
-            }
-            let is_limited = codes.any(|code| code == RATE_LIMITED);
+            let results = self.send(&mut left).await?;
+            let is_limited = results.results.iter().any(
+                |result| matches!(result, OperationResult::Failed(failed) if failed.code == RATE_LIMITED),
+            );
             let (done, refused) = settle(&mut left, results, &mut conflicting, self.sets_aside)?;
             if done > 0 {
                 retries = Retries::new(Patience::Brief);
@@ -160,17 +137,13 @@ impl Writer {
     }
 
     /// Sends the next write of each key. A key's writes go one at a time, because a late retry of an earlier write
-    /// would replace a later one. Returns `None` if the node does not support batches.
-    async fn send(
-        &self,
-        left: &mut [VecDeque<Write>],
-        yields: &str,
-    ) -> anyhow::Result<Option<BatchResults<'static>>> {
+    /// would replace a later one.
+    async fn send(&self, left: &mut [VecDeque<Write>]) -> anyhow::Result<BatchResults<'static>> {
         let mut lines = Vec::new();
         for write in left.iter().filter_map(VecDeque::front) {
             write.put_line(&mut lines, &self.bucket, self.import)?;
         }
-        let (lines, path) = (Bytes::from(lines), format!("/v1/batch?{}{yields}", self.parameters));
+        let (lines, path) = (Bytes::from(lines), format!("/v1/batch?{}", self.parameters));
         // Retries are safe, because each write has an idempotency key.
         let request = || {
             let request = self.client.request("POST", &path).repeatable();
@@ -180,9 +153,6 @@ impl Writer {
         left.iter_mut()
             .filter_map(VecDeque::front_mut)
             .for_each(|it| it.is_in_doubt |= is_in_doubt);
-        if answer.status == StatusCode::NOT_FOUND {
-            return Ok(None);
-        }
         if !answer.status.is_success() {
             let is_in_doubt = left.iter().filter_map(VecDeque::front).any(|it| it.is_in_doubt);
             let why = problem(&answer);
@@ -191,7 +161,7 @@ impl Writer {
         let results: BatchResults<'static> =
             serde_json::from_slice(&answer.body).context("the response can't be read")?;
         ensure!(results.results.len() == left.len(), "the response lacks results");
-        Ok(Some(results))
+        Ok(results)
     }
 
     /// Returns the writes whose conditions have failed.
@@ -210,20 +180,12 @@ impl Writer {
 
     /// Returns false if the write's condition has failed, or if it is to be set aside.
     async fn write_one(&self, write: &mut Write) -> anyhow::Result<bool> {
-        let import = (self.import, self.takes_batches.load(Ordering::Relaxed));
-        let answer = loop {
-            let yields = self.yielding.parameter();
-            let parameters = format!("{}{yields}", self.parameters);
-            let body = write.body()?;
-            let request =
-                || write.request(&self.client, (&self.bucket, &parameters), import, body.clone());
-            let (answer, is_in_doubt) = self.client.send_retrying(Patience::Brief, request).await?;
-            write.is_in_doubt |= is_in_doubt;
-            let code = answer.header("starling-error").unwrap_or_default();
-            if !self.yielding.is_refused(&self.client, &self.bucket, yields, code) {
-                break answer;
-            }
+        let body = write.body()?;
+        let request = || {
+            write.request(&self.client, (&self.bucket, &self.parameters), self.import, body.clone())
         };
+        let (answer, is_in_doubt) = self.client.send_retrying(Patience::Brief, request).await?;
+        write.is_in_doubt |= is_in_doubt;
         match answer.status {
             StatusCode::PRECONDITION_FAILED if write.condition.is_some() => Ok(false),
             status if status.is_success() => Ok(true),

@@ -165,7 +165,6 @@ struct Restoring<'a> {
     source: RestoreSource<'a>,
     limits: Limits,
     clock: NodeClock,
-    keeps_dates: bool,
 }
 
 /// Restores a backup or a moment, if `approve` returns true for the plan. Returns `None` otherwise.
@@ -186,7 +185,7 @@ pub async fn restore(
     for gap in coverage::gaps(&plan) {
         note!(target, "acknowledged writes may be missing: {gap}");
     }
-    let Cluster { cluster_id, limits, clock, keeps_dates } = Cluster::fetch(&client).await?;
+    let Cluster { cluster_id, limits, clock } = Cluster::fetch(&client).await?;
     let identity = json!([plan.id.to_string(), cluster_id, options.part.bucket, options.new_name]);
     let identity =
         format!("{identity}{}", options.only.map_or_else(String::new, |it| it.to_string()));
@@ -200,7 +199,7 @@ pub async fn restore(
         newest::mind_histories(options, target, &mut contents).await?;
         options.only.inspect(|share| share.select(&mut contents));
         let source = RestoreSource::Backup(Arc::new(contents));
-        let restoring = Restoring { options, client, source, limits, clock, keeps_dates };
+        let restoring = Restoring { options, client, source, limits, clock };
         let jobs = restoring.prepare().await?;
         let asked = Instant::now();
         let whose = if plan.cluster_id == cluster_id { "this" } else { "another" };
@@ -430,7 +429,6 @@ impl Restoring<'_> {
             level: Some(self.options.consistency),
             jobs: self.options.jobs,
             clock: self.clock,
-            keeps_dates: self.keeps_dates,
             limits,
             replacing: self.replacing(destination, job.continues).await?,
             sets_aside: true,

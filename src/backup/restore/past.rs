@@ -68,7 +68,7 @@ pub(super) async fn restore(
     approve: impl AsyncFnOnce(RestorePlan<'_>) -> anyhow::Result<bool>,
 ) -> anyhow::Result<PastEnd> {
     let began = Instant::now();
-    let Cluster { cluster_id, limits, clock, keeps_dates } = Cluster::fetch(&client).await?;
+    let Cluster { cluster_id, limits, clock } = Cluster::fetch(&client).await?;
     let at_ms = at.ms(clock.now_ms());
     let histories =
         target.choose_histories(options.cluster.as_deref(), options.part.bucket.as_ref()).await?;
@@ -90,14 +90,8 @@ pub(super) async fn restore(
     let only_ms =
         buckets.values().next().filter(|_| buckets.len() == 1).map(|it| it.moment.mark.ended_ms);
     let name = at_ms.or(only_ms).map_or("latest".into(), shown_time);
-    let restoring = Restoring {
-        options,
-        client,
-        source: RestoreSource::History(buckets),
-        limits,
-        clock,
-        keeps_dates,
-    };
+    let restoring =
+        Restoring { options, client, source: RestoreSource::History(buckets), limits, clock };
     let jobs = restoring.prepare().await?;
     let identity = json!([identities, options.prefix()]).to_string();
     let workspace = Workspace::open(options.part.work_dir.as_deref(), &identity)?;

@@ -196,7 +196,6 @@ pub struct UndoRules<'a> {
     pub with_deleted: bool,
     pub limits: Limits,
     pub clock: NodeClock,
-    pub keeps_dates: bool,
 }
 
 impl UndoRules<'_> {
@@ -345,7 +344,7 @@ impl UndoRules<'_> {
             let ttl =
                 left_ms.map_or("none".into(), |ms| format!("{}ms", ms.clamp(1, Ttl::MOST_MS)));
             let mut operation = write_of(version, &ttl);
-            if self.keeps_dates && version.has_value() {
+            if version.has_value() {
                 operation["meta"][WRITTEN] = version.modified.clone().into();
             }
             if !plan.operations.is_empty() {

@@ -40,7 +40,7 @@ use starling_admin::note;
 use starling_admin::progress::{Meter, Work};
 use starling_admin::sites::before_bulk_writes;
 use starling_admin::words::{counted, span};
-use starling_import::{Cluster, Yielding};
+use starling_import::Cluster;
 use starling_types::Bucket;
 use starling_types::shell;
 
@@ -236,20 +236,17 @@ impl UndoOptions {
         if self.writes {
             before_bulk_writes(client, &self.bucket, true).await?;
         }
-        let (&Cluster { clock, keeps_dates, .. }, limits) =
-            (cluster, cluster.limits.of_bucket(client, &self.bucket).await?);
+        let limits = cluster.limits.of_bucket(client, &self.bucket).await?;
         let rules = UndoRules {
             bucket: &self.bucket,
             fields: &self.field,
             with_deleted: self.with_deleted,
             limits,
-            clock,
-            keeps_dates,
+            clock: cluster.clock,
         };
         let writer = UndoWriter {
             client,
             rules,
-            yielding: Yielding::where_needed(client, &self.bucket, limits),
             last_id: Cell::new(StdRng::try_from_rng(&mut SysRng)?.random()),
         };
         window.add_page(client, &self.bucket).await.map_err(unfinished)?;

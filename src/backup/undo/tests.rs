@@ -45,7 +45,6 @@ fn plan(states: [Option<&Entry>; 3], fields: &[String], adjust: fn(&mut Limits))
         fields,
         limits: Limits::new(None, clock.now()),
         clock,
-        keeps_dates: true,
         with_deleted: false,
     };
     adjust(&mut rules.limits);

@@ -16,7 +16,6 @@ use starling_admin::errors::Refused;
 use starling_admin::pages::{read_large, read_of, run_batch, run_batch_with};
 use starling_api::batch::{FailedOperation, OperationResult};
 use starling_api::keys::KeyView;
-use starling_import::Yielding;
 use starling_types::{Key, Level};
 
 const QUORUM: &str = "consistency=quorum&sloppy=false";
@@ -42,7 +41,6 @@ pub enum AtomicEnd {
 pub struct UndoWriter<'a> {
     pub client: &'a Client,
     pub rules: UndoRules<'a>,
-    pub yielding: Yielding,
     /// The last idempotency key. It starts at a random number.
     pub last_id: Cell<u128>,
 }
@@ -89,7 +87,9 @@ impl UndoWriter<'_> {
     /// yields to it.
     fn plan_absent(&self, key: &WindowKey, context: Option<&str>) -> KeyPlan {
         let mut plan = self.rules.decide(key, None);
-        if let Some(first) = plan.operations.first_mut().filter(|_| self.yielding.is_on()) {
+        if let Some(first) =
+            plan.operations.first_mut().filter(|_| self.rules.limits.needs_yielding())
+        {
             first["context"] = context.into();
         }
         plan
@@ -198,24 +198,15 @@ impl UndoWriter<'_> {
     ) -> anyhow::Result<Vec<&'k WindowKey>> {
         let mut outdated = Vec::new();
         let mut unconfirmed = Vec::new();
+        let yields = self.rules.limits.needs_yielding();
+        let parameters = format!("{QUORUM}{}", if yields { "&yield=true" } else { "" });
         while !plans.is_empty() {
             let operations = self.next_batch(&mut plans);
             let sent: Vec<_> = plans.drain(..operations.len()).collect();
-            let yields = self.yielding.parameter();
-            let results = run_batch(self.client, &format!("{QUORUM}{yields}"), operations).await?;
+            let results = run_batch(self.client, &parameters, operations).await?;
             for ((key, mut plan), result) in sent.into_iter().zip(results) {
                 match result {
-                    OperationResult::Failed(failed)
-                        if failed.status == 412
-                            || self.yielding.is_refused(
-                                self.client,
-                                self.rules.bucket,
-                                yields,
-                                &failed.code,
-                            ) =>
-                    {
-                        outdated.push(key)
-                    }
+                    OperationResult::Failed(failed) if failed.status == 412 => outdated.push(key),
                     OperationResult::Failed(failed)
                         if failed.status == 413 || failed.code == NotUnique::CODE =>
                     {
@@ -224,8 +215,8 @@ impl UndoWriter<'_> {
                     }
                     OperationResult::Failed(failed) => return Err(failure(&plan.key, &failed)),
                     _ if !plan.operations.is_empty() => plans.push((key, plan)),
-                    _ if yields.is_empty() => ended(plan)?,
-                    _ => unconfirmed.push((key, plan)),
+                    _ if yields => unconfirmed.push((key, plan)),
+                    _ => ended(plan)?,
                 }
             }
         }

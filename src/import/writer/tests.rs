@@ -57,7 +57,12 @@ async fn write(client: Client, entries: &[&str]) -> anyhow::Result<()> {
 
 /// Writes a key on the condition that it has no value.
 async fn create(client: Client, is_exact: bool) -> anyhow::Result<Conflicts> {
-    let mut batch = batch(&[r#"{"key":"a","text":""}"#])?;
+    create_in(client, is_exact, 0).await
+}
+
+/// Like [`create`], in a batch that claims to have this size.
+async fn create_in(client: Client, is_exact: bool, sent_bytes: usize) -> anyhow::Result<Conflicts> {
+    let mut batch = Batch { sent_bytes, ..batch(&[r#"{"key":"a","text":""}"#])? };
     batch.writes.values_mut().for_each(|it| it[0].condition = Some(WriteCondition::NoValue));
     writer(client, is_exact)?.write(batch).await
 }
@@ -95,24 +100,31 @@ async fn a_failed_condition_after_an_unknown_outcome_is_certain_only_in_an_exact
         left_alone: vec![starling_types::Key::new("a").unwrap()],
         ..Conflicts::default()
     };
-    let nodes: [Respond; 3] = [
-        // The operation times out.
-        |number, _| only(failed(if number == 0 { 504 } else { 412 })),
-        // The whole batch times out, as often as one round of the library tries.
-        |number, _| {
-            if number < 3 { (StatusCode::GATEWAY_TIMEOUT, json!({})) } else { only(failed(412)) }
-        },
-        // The node takes no batches.
-        |number, _| match number {
-            0 => (StatusCode::NOT_FOUND, json!({})),
-            1 => (StatusCode::GATEWAY_TIMEOUT, json!({})),
-            _ => (StatusCode::PRECONDITION_FAILED, json!({})),
-        },
-    ];
-    for answer in nodes {
-        let conflicts = create(node(answer).await.0, false).await.expect("it goes on");
+    let cases: [(usize, Respond); 3] =
+        [
+            // The operation times out.
+            (0, |number, _| only(failed(if number == 0 { 504 } else { 412 }))),
+            // The whole batch times out, as often as one round of the library tries.
+            (0, |number, _| {
+                if number < 3 {
+                    (StatusCode::GATEWAY_TIMEOUT, json!({}))
+                } else {
+                    only(failed(412))
+                }
+            }),
+            // The write is too large for a batch, and its own request times out.
+            (usize::MAX, |number, _| match number {
+                0 => (StatusCode::GATEWAY_TIMEOUT, json!({})),
+                _ => (StatusCode::PRECONDITION_FAILED, json!({})),
+            }),
+        ];
+    for (bytes, answer) in cases {
+        let conflicts = create_in(node(answer).await.0, false, bytes).await.expect("it goes on");
         assert_eq!(conflicts, Conflicts { in_doubt: 1, ..Conflicts::default() });
-        assert_eq!(create(node(answer).await.0, true).await.expect("it goes on"), certain);
+        assert_eq!(
+            create_in(node(answer).await.0, true, bytes).await.expect("it goes on"),
+            certain
+        );
     }
     let (client, _) = node(|_, _| only(failed(412))).await;
     assert_eq!(create(client, false).await.expect("it goes on"), certain);
@@ -145,17 +157,19 @@ async fn a_failed_write_is_retried_unchanged_before_its_siblings() {
 }
 
 #[tokio::test]
-async fn writes_stop_yielding_if_another_site_is_older() {
-    let (client, asked) = node(|number, _| {
+async fn a_refused_yielding_write_is_not_sent_again_as_an_ordinary_one() {
+    let (client, asked) = node(|_, _| {
         let mut refusal = failed(409);
         refusal["code"] = "upgrade-unfinished".into();
-        only(if number == 0 { refusal } else { done() })
+        only(refusal)
     })
     .await;
     let mut writer = writer(client, false).expect("a writer");
-    writer.yielding = Yielding::on();
-    writer.write(batch(&[r#"{"key":"a","text":""}"#]).expect("valid")).await.expect("written");
-    assert_eq!((asked.lock().len(), writer.yielding.parameter()), (2, ""));
+    writer.yield_to_clients();
+    let batch = batch(&[r#"{"key":"a","text":""}"#]).expect("valid");
+    let error = writer.write(batch).await.expect_err("refused");
+    assert_eq!(in_one_line(&error), "line 1: no (upgrade-unfinished)");
+    assert_eq!(asked.lock().len(), 1);
 }
 
 #[tokio::test]
@@ -167,16 +181,13 @@ async fn a_permanent_failure_names_its_entry() {
 }
 
 #[tokio::test]
-async fn nodes_without_batches_get_one_request_per_key() {
-    let (client, asked) = node(|_, request| match request.starts_with("/v1/batch") {
-        true => (StatusCode::NOT_FOUND, json!({})),
-        false => (StatusCode::NO_CONTENT, Value::Null),
-    })
-    .await;
-    write(client, &[r#"{"key":"a","text":"1"}"#, r#"{"key":"b","value":"Mg=="}"#])
-        .await
-        .expect("written");
-    let mut asked = asked.lock().split_off(1);
+async fn a_large_batch_is_written_with_one_request_per_key() {
+    let (client, asked) = node(|_, _| (StatusCode::NO_CONTENT, Value::Null)).await;
+    let small =
+        batch(&[r#"{"key":"a","text":"1"}"#, r#"{"key":"b","value":"Mg=="}"#]).expect("valid");
+    let large = Batch { sent_bytes: usize::MAX, ..small };
+    writer(client, false).expect("a writer").write(large).await.expect("written");
+    let mut asked = asked.lock().clone();
     asked.sort();
     assert_eq!(asked, [("/v1/kv/b/a".into(), "1".into()), ("/v1/kv/b/b".into(), "2".into())]);
 }
