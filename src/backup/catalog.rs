@@ -12,9 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail, ensure};
 use object_store::path::Path;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::documents::{Document, Sealed, seal, unseal};
+use super::documents::{Document, seal, unseal};
 use super::target::BackupTarget;
 use starling_api::checkpoints::{Manifest, SavedFile};
 use starling_types::NodeId;
@@ -135,7 +136,7 @@ impl BackupTarget {
         unseal(&file).with_context(|| format!("can't read {}", self.shown(path)))
     }
 
-    pub async fn write(&self, path: &Path, content: &impl Sealed) -> anyhow::Result<()> {
+    pub async fn write(&self, path: &Path, content: &impl Serialize) -> anyhow::Result<()> {
         self.put(path, seal(content).into()).await
     }
 

@@ -7,62 +7,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use starling_admin::progress::Progress;
-use starling_api::checkpoints::{Manifest, SavedGroup, SavedMember, SavedTable};
-use starling_server::backup::is_value_file;
-use starling_types::{ACCOUNTS_SINCE, BackupId, Bucket, ERAS_SINCE, NodeId, YIELDING_SINCE};
+use starling_api::checkpoints::{SavedGroup, SavedMember, SavedTable};
+use starling_types::{BackupId, Bucket, NodeId};
 
-/// The format of these files.
-const FORMAT: u32 = 1;
-
-/// The format version of a plan that release 0.3.0 must reject. That release would restore documents' internal states
-/// instead of their JSON, and leave out indexes and limits. It would call an exact bucket with eras damaged.
-const SECOND_FORMAT: u32 = 2;
-
-/// The format version of a plan or a manifest that release 0.4.0 must reject. That release would skip the last writes in
-/// the log of an exact bucket, refuse some documents, and stop at the first record in a value file.
-const THIRD_FORMAT: u32 = 3;
-
-/// The format version of a plan that release 0.5.0 must reject. That release would stop a restore at the first record of a
-/// yielding write, or at the first pointer with an outline.
-const FOURTH_FORMAT: u32 = 4;
-
-/// The content of one of these files.
-pub trait Sealed: Serialize {
-    fn format(&self) -> u32 {
-        FORMAT
-    }
-}
-
-impl Sealed for Manifest {
-    fn format(&self) -> u32 {
-        if self.files.iter().any(|file| is_value_file(&file.name)) { THIRD_FORMAT } else { FORMAT }
-    }
-}
-
-impl Sealed for BackupPlan {
-    fn format(&self) -> u32 {
-        if self.feature_level >= YIELDING_SINCE.get() {
-            return FOURTH_FORMAT;
-        }
-        let has_eras = self.feature_level >= ERAS_SINCE.get();
-        let is_later = |properties: &Value| {
-            ["documents", "indexes", "limits"].iter().any(|name| !properties[name].is_null())
-                || (has_eras && properties["exact"] == true)
-        };
-        let takes_edits =
-            |properties: &Value| properties["exact"] == true || properties["documents"] == true;
-        if self.feature_level >= ACCOUNTS_SINCE.get() && self.buckets.values().any(takes_edits) {
-            return THIRD_FORMAT;
-        }
-        if self.buckets.values().any(is_later) { SECOND_FORMAT } else { FORMAT }
-    }
-}
-
-impl Sealed for Completion {
-    fn format(&self) -> u32 {
-        self.plan.format()
-    }
-}
+/// The format of new files. Formats 1 to 3 have the same fields: a release raised the number so that its predecessors
+/// would reject data that they could misread.
+const FORMAT: u32 = 4;
 
 /// The description of a backup. It is stored once the nodes have their checkpoints.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -74,7 +24,7 @@ pub struct BackupPlan {
     pub begun_ms: u64,
     pub cluster_id: String,
     pub partitions: u32,
-    /// 0 in backups of release 0.3.0.
+    /// Release 0.6.0 chooses the format of `complete.json` by it. 0 in backups of release 0.3.0.
     #[serde(default)]
     pub feature_level: u8,
     /// The properties of buckets, as the JSON that the API returns. They are untyped, so that properties added by later
@@ -196,8 +146,8 @@ struct Formatted<T> {
 }
 
 /// Serializes the content, with its format and checksum.
-pub fn seal(content: &impl Sealed) -> Vec<u8> {
-    let content = serde_json::to_vec(&Formatted { format: content.format(), content });
+pub fn seal(content: &impl Serialize) -> Vec<u8> {
+    let content = serde_json::to_vec(&Formatted { format: FORMAT, content });
     wrap(&content.expect("the keys of its maps are texts"))
 }
 
@@ -216,7 +166,7 @@ pub fn unseal<T: DeserializeOwned>(file: &[u8]) -> anyhow::Result<Document<T>> {
         return Ok(Document::Damaged);
     };
     let content: Value = serde_json::from_slice(content)?;
-    let is_known = (FORMAT..=FOURTH_FORMAT).any(|format| content["format"] == format);
+    let is_known = (1..=FORMAT).any(|format| content["format"] == format);
     anyhow::ensure!(is_known, "a newer release has written it; use that one");
     Ok(Document::Sound(serde_json::from_value(content)?))
 }
@@ -244,26 +194,11 @@ mod tests {
 
     use super::*;
 
-    impl Sealed for Value {}
-
     #[test]
-    fn a_plan_has_a_later_format_only_if_an_earlier_release_could_misread_it() {
-        for (level, properties, format) in [
-            (4, json!({"ttl": "1h", "resolve": "lww"}), 1),
-            (2, json!({"exact": true}), 1),
-            (3, json!({"exact": true}), 2),
-            (4, json!({"limits": {"stored_bytes": 1}}), 2),
-            (4, json!({"indexes": {}}), 2),
-            (4, json!({"exact": true}), 3),
-            (4, json!({"documents": true}), 3),
-            (5, json!({}), 4),
-        ] {
-            let plan = json!({
-                "id": "0".repeat(32), "begun_ms": 0, "cluster_id": "", "partitions": 64, "feature_level": level,
-                "buckets": {"b": properties}, "defaults": {}, "nodes": {}, "groups": {}, "absent": {}, "is_shared": false,
-            });
-            let plan: BackupPlan = serde_json::from_value(plan).expect("a plan");
-            assert_eq!(plan.format(), format, "{level}: {properties}");
+    fn every_released_format_is_read() {
+        for format in 1..=4 {
+            let file = wrap(json!({"format": format}).to_string().as_bytes());
+            assert!(unseal::<Value>(&file).expect("a known format").sound().is_some(), "{format}");
         }
     }
 

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::FollowOptions;
-use crate::documents::Sealed;
 use crate::history::timeline::Timeline;
 use crate::target::BackupTarget;
 use starling_types::Ttl;
@@ -16,8 +15,6 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 struct Retention {
     keep: Ttl,
 }
-
-impl Sealed for Retention {}
 
 /// Returns the target's retention, after a follower's options have changed it. Call it before each deletion, because the
 /// target may have been swapped, or another follower may have raised it.

@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::HISTORY;
 use super::file::Mark;
 use super::names::FileId;
-use crate::documents::Sealed;
 use crate::target::BackupTarget;
 use starling_types::Bucket;
 
@@ -31,8 +30,6 @@ pub struct FollowerNote {
     /// Includes the entries of the dead followers whose notes it has removed.
     pub ends: HistoryEnds,
 }
-
-impl Sealed for FollowerNote {}
 
 pub type HistoryEnds = BTreeMap<Bucket, HistoryEnd>;
 

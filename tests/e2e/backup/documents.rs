@@ -51,7 +51,7 @@ async fn documents_are_restored_and_imported_as_json_that_takes_edits_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_of_this_feature_level_has_a_format_that_the_previous_release_refuses() {
+async fn a_new_backup_has_format_4() {
     let cluster = Cluster::start(1).await;
     let shell = Shell::new(cluster.folder()).at(&cluster, 0);
     let target = cluster.folder().join("b");

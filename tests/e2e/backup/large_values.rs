@@ -20,7 +20,7 @@ async fn large_values_are_copied_once_verified_and_restored() {
         assert_eq!(backup["copied_bytes"].as_u64().expect("a number") / (3 * BYTES as u64), new);
         let name = backup["name"].as_str().expect("a name");
         let manifest = fs::read_to_string(folder.join(format!("backups/{name}/nodes/node-1.json")));
-        assert!(manifest.expect("it is there").contains(r#""format":3"#), "0.4.0 refuses it");
+        assert!(manifest.expect("it is there").contains(r#""format":4"#));
     }
     shell.ends(0, &format!("backup restore {target} --bucket files --as copy")).await;
     assert!(contents(&shell, "copy").await == contents(&shell, "files").await);
