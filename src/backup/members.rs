@@ -53,9 +53,6 @@ impl BackupMember {
         if matches!(answer.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
             return Err(problem(&answer));
         }
-        if answer.header("starling-error") == Some("no-such-route") {
-            return Ok(Err("its release makes no backups; upgrade it".into()));
-        }
         Ok(match parsed::<HoldView>(&answer) {
             Ok(hold) if hold.node == self.id => Ok(hold),
             Ok(hold) => Err(format!("{} responds at its address", hold.node)),
@@ -237,10 +234,8 @@ pub fn describe_absent(absent: &BTreeMap<NodeId, String>) -> String {
     absent.iter().map(|(node, why)| format!("{node} ({why})")).collect::<Vec<_>>().join(", ")
 }
 
-/// Tells the cluster that a complete backup has just ended. Clusters below feature level 3 don't record backups.
+/// Tells the cluster that a complete backup has just ended.
 pub async fn note_backup(client: &Client) -> anyhow::Result<()> {
     let answer = client.send_again(|| client.request("POST", "/v1/backups").repeatable()).await?;
-    let is_old =
-        matches!(answer.header("starling-error"), Some("no-such-route" | "upgrade-unfinished"));
-    if answer.status.is_success() || is_old { Ok(()) } else { Err(problem(&answer)) }
+    if answer.status.is_success() { Ok(()) } else { Err(problem(&answer)) }
 }

@@ -19,7 +19,7 @@ use starling_admin::note;
 use starling_admin::transition::wait_for_transition;
 use starling_api::buckets::{BucketPatch, BucketView, GrantView};
 use starling_api::cluster::ClusterView;
-use starling_types::{Bucket, DROPS_SINCE};
+use starling_types::Bucket;
 
 /// The properties that a bucket had, as the API has shown them.
 #[derive(Clone, Copy)]
@@ -44,7 +44,6 @@ pub struct ClusterBuckets {
     /// `None` if an isolated token may not read the defaults. The backup's defaults are used then.
     defaults: Option<Value>,
     is_declared_only: bool,
-    knows_declared: bool,
     pub finished_drops: u64,
 }
 
@@ -93,7 +92,6 @@ impl ClusterBuckets {
             defaults: defaults(client).await?,
             is_declared_only: cluster.declared_only,
             finished_drops: cluster.finished_drops,
-            knows_declared: cluster.feature_level >= DROPS_SINCE.get(),
         })
     }
 
@@ -121,7 +119,7 @@ impl ClusterBuckets {
         if wanted["n"] == old_defaults["n"] && wanted["n"].as_u64() < defaults["n"].as_u64() {
             wanted["n"] = defaults["n"].clone();
         }
-        if self.is_declared_only || !self.knows_declared {
+        if self.is_declared_only {
             wanted["declared"] = present.unwrap_or(defaults)["declared"].clone();
         }
         // A shared bucket keeps its `resolve` policy, because sites with different policies would show different
@@ -238,8 +236,7 @@ impl PropertyChange {
             Some(PropertyStep::Reset { declares: true }) => {
                 let mut body =
                     json!({"declared": true, "exact": false, "documents": false, "group_by": null});
-                // A PUT drops the indexes only if it has `indexes: null`. Send that only when needed, because older
-                // nodes reject the field.
+                // A PUT drops the indexes only if it has `indexes: null`.
                 if self.changes.contains_key("indexes") {
                     body["indexes"] = Value::Null;
                 }
@@ -365,7 +362,7 @@ pub async fn raise_revisions(
     let patch = json!({"min_revision": revision});
     let response = client.send_again(|| client.request("PATCH", &path).json(&patch)).await?;
     match json_of(&response) {
-        // Only warn: the cluster may be too old for `min_revision`, or the token may lack the right to set it.
+        // Only warn: the token may lack the right to set `min_revision`.
         Err(error) if response.status.is_client_error() => {
             note!(client, "new revisions of {bucket} may be below those in the backup: {error}");
             Ok(())

@@ -20,7 +20,7 @@ use crate::history::names::{FileId, FileName};
 use crate::history::notes::HistoryEnd;
 use crate::history::reading::BadFile;
 use crate::history::times::shown_time;
-use starling_types::{Bucket, PACKS_SINCE};
+use starling_types::Bucket;
 
 const MARK_EVERY: Duration = Duration::from_secs(1);
 const STORE_EVERY: Duration = Duration::from_secs(5);
@@ -229,7 +229,7 @@ impl<'a> FollowedBucket<'a> {
             ensure!(
                 page.revision.is_some()
                     || self.recorder.borrow().head().properties["exact"] != true,
-                "an exact bucket gets moments only once the upgrade to 0.5.0 is finished: see `starling cluster upgrade`"
+                "the page of an exact bucket has no revision"
             );
             self.record(|recorder| recorder.mark(mark));
         }
@@ -385,9 +385,7 @@ impl<'a> FollowedBucket<'a> {
     async fn tidy_last_run(&self, keeping: &Keeping<'_>) -> anyhow::Result<()> {
         let timeline = keeping.timeline;
         let run = timeline.run_start(timeline.files.len() - 1)..timeline.files.len();
-        if self.follower.feature_level.get() >= PACKS_SINCE.get() {
-            timeline.pack_from(run.start.max(keeping.due_copy().unwrap_or_default())).await?;
-        }
+        timeline.pack_from(run.start.max(keeping.due_copy().unwrap_or_default())).await?;
         let round = self.rounds.replace(self.rounds.get() + 1);
         let parts = run.len().div_ceil(LEAST_CHECKED_FILES).min(ROUNDS_OF_CHECK) as u64;
         let due =

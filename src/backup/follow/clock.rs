@@ -12,7 +12,6 @@ use tokio::time::Instant;
 use starling_admin::node_clock::NodeClock;
 use starling_admin::progress::Progress;
 use starling_api::cluster::ClusterView;
-use starling_types::CLOCK_VOTES_SINCE;
 
 /// Clocks that are closer count as equal.
 const MARGIN: Duration = Duration::from_millis(100);
@@ -34,7 +33,7 @@ impl ReportedTime {
         let time = time.context("the node does not report its time: upgrade it")?;
         let own = view.nodes.iter().find(|node| node.id == view.this_node);
         // A node that the others outvote reports their time already.
-        let is_corrected = view.feature_level >= CLOCK_VOTES_SINCE.get() && view.nodes.len() > 2;
+        let is_corrected = view.nodes.len() > 2;
         let ahead_ms = own
             .and_then(|node| node.status.as_ref()?.clock_ahead_ms)
             .filter(|_| !is_corrected)
@@ -113,8 +112,7 @@ mod tests {
     #[test]
     fn the_time_of_an_outvoted_node_is_not_corrected_twice() {
         let time = OffsetDateTime::UNIX_EPOCH + time::Duration::HOUR;
-        let mut view = view_at(time, &["up"; 3], Some(4_000));
-        view.feature_level = CLOCK_VOTES_SINCE.get();
+        let view = view_at(time, &["up"; 3], Some(4_000));
         assert_eq!(ReportedTime::of(&view, Instant::now()).unwrap().time, time);
     }
 

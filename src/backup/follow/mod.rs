@@ -44,7 +44,7 @@ use super::workspace::{InUse, Workspace};
 use starling_admin::client::Endpoints;
 use starling_api::checkpoints::HistoryReport;
 
-use starling_types::{Bucket, HISTORY_AGES_SINCE, Ttl};
+use starling_types::{Bucket, Ttl};
 
 /// How often the parts of a follower look at each other's state.
 const TICK: Duration = Duration::from_millis(100);
@@ -98,8 +98,6 @@ struct Follower<'a> {
     events: &'a Events,
     workspace: Workspace,
     cluster: ClusterFacts,
-    /// The cluster's; 0 until it is known.
-    feature_level: Cell<u8>,
     /// The retention that it has used last.
     keep: Cell<Ttl>,
     clock: MarkClock,
@@ -188,7 +186,6 @@ impl<'a> Follower<'a> {
             events,
             workspace,
             cluster,
-            feature_level: Cell::new(0),
             keep: Cell::new(options.keep),
             wanted: RefCell::default(),
             running: RefCell::default(),
@@ -279,8 +276,7 @@ impl<'a> Follower<'a> {
                     self.events.tell("other-cluster", None, &news);
                     return cluster;
                 }
-                Some(ClusterNews::Same { buckets: listed, feature_level }) => {
-                    self.feature_level.set(feature_level);
+                Some(ClusterNews::Same(listed)) => {
                     let mut buckets = listed.followable();
                     self.claims.note_off(|bucket| {
                         listed.may_read(bucket) && !buckets.contains_key(bucket)
@@ -341,7 +337,7 @@ impl<'a> Follower<'a> {
             sleep(REPORT_EVERY).await;
             let mut ages_ms = self.events.metrics.ages_ms();
             ages_ms.retain(|bucket, _| self.claims.holds(bucket));
-            if ages_ms.is_empty() || self.feature_level.get() < HISTORY_AGES_SINCE.get() {
+            if ages_ms.is_empty() {
                 continue;
             }
             match nodes.report(&HistoryReport { ages_ms }).await {

@@ -136,7 +136,7 @@ fn properties_in(mut view: Value) -> Option<Value> {
 }
 
 pub enum ClusterNews {
-    Same { buckets: UntypedBuckets, feature_level: u8 },
+    Same(UntypedBuckets),
     OtherCluster(ClusterFacts),
 }
 
@@ -193,7 +193,7 @@ impl<'a> NodeRotation<'a> {
         );
         clock.compare(ReportedTime::of(&view, asked)?);
         let buckets = read(&self.get("/v1/buckets").await?)?;
-        Ok(ClusterNews::Same { buckets, feature_level: view.feature_level })
+        Ok(ClusterNews::Same(buckets))
     }
 
     /// Fetches a bucket's properties after a reset. Fails if the reset has come from another cluster.

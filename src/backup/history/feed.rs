@@ -13,7 +13,7 @@ use starling_admin::pages::MAX_KEYS;
 use starling_api::feed::{ChangeView, DeletedKeyView};
 use starling_types::Bucket;
 
-/// A longer position is sent as a body, which nodes of 0.4.0 reject.
+/// A longer position is sent as a body, because proxies limit the length of URLs.
 const LONGEST_IN_URL: usize = 2_000;
 
 /// Nodes end a page at about this size.

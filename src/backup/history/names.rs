@@ -44,8 +44,7 @@ pub enum FileKind {
     },
     /// A part of the state after the file `replaces`. The parts are numbered from 1, and have each key once.
     Copy { replaces: FileId, is_last: bool },
-    /// The changes and marks of several files. It has the id of the last one, and the predecessor of the first one. Since
-    /// feature level 5.
+    /// The changes and marks of several files. It has the id of the last one, and the predecessor of the first one.
     Pack {
         /// The number of the first file.
         first: u64,
