@@ -48,8 +48,7 @@ pub fn parse_for_token(text: &str) -> anyhow::Result<LimitArg> {
     Ok((limit, value))
 }
 
-/// Builds a request's `limits` field from the `--limit` arguments. Returns `None` if there are none, because older
-/// nodes reject the field.
+/// Builds a request's `limits` field from the `--limit` arguments. Returns `None` if there are none.
 pub fn patch(arguments: &[LimitArg]) -> Option<LimitsPatch> {
     (!arguments.is_empty()).then(|| LimitsPatch(arguments.iter().copied().collect()))
 }

@@ -5,7 +5,6 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use anyhow::Context as _;
-use http::StatusCode;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -27,21 +26,19 @@ pub struct Pages {
     /// The cursor of the next page; `None` for the first page.
     cursor: Option<String>,
     is_done: bool,
-    /// Flags that older releases reject, the newest last.
-    flags: Vec<&'static str>,
 }
 
 impl Pages {
     pub fn new(client: Client, bucket: &Bucket, level: Option<Level>) -> Self {
         let level = level.map_or_else(String::new, |level| format!("&consistency={level}"));
         let path = format!("/v1/keys/{bucket}?timeout=30s{level}");
-        Self { client, path, cursor: None, is_done: false, flags: Vec::new() }
+        Self { client, path, cursor: None, is_done: false }
     }
 
     /// Pages through the results of an index query. Queries take no consistency level.
     pub fn of_index(client: Client, bucket: &Bucket, index: &IndexName) -> Self {
         let path = format!("/v1/index/{bucket}/{index}?timeout=30s");
-        Self { client, path, cursor: None, is_done: false, flags: Vec::new() }
+        Self { client, path, cursor: None, is_done: false }
     }
 
     /// Adds a parameter that can be any bytes.
@@ -56,14 +53,14 @@ impl Pages {
     /// Lists keys even if full disks refuse their read repair.
     #[must_use]
     pub fn unrepaired(mut self) -> Self {
-        self.flags.push("&unrepaired=true");
+        self.path += "&unrepaired=true";
         self
     }
 
     /// Also lists the keys whose expired values still take space.
     #[must_use]
     pub fn with_expired(mut self) -> Self {
-        self.flags.push("&expired=true");
+        self.path += "&expired=true";
         self
     }
 
@@ -98,13 +95,8 @@ impl Pages {
         if let Some(cursor) = &self.cursor {
             path += &format!("&cursor={cursor}");
         }
-        let fetch = async |path: &str| {
-            self.client.send_again(|| self.client.request("GET", path).timeout(LONGEST)).await
-        };
-        let mut response = fetch(&format!("{path}{}", self.flags.concat())).await?;
-        while response.status == StatusCode::BAD_REQUEST && self.flags.pop().is_some() {
-            response = fetch(&format!("{path}{}", self.flags.concat())).await?;
-        }
+        let response =
+            self.client.send_again(|| self.client.request("GET", &path).timeout(LONGEST)).await?;
         anyhow::ensure!(response.status.is_success(), problem(&response));
         let page: Page =
             serde_json::from_slice(&response.body).context("the response can't be read")?;

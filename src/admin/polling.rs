@@ -11,7 +11,6 @@ use crate::client::{Client, json, problem, send};
 use crate::errors::{Refused, Unanswered};
 use crate::progress::Progress;
 use crate::scheme::has_met_plain_port;
-use starling_client::Answer;
 use starling_types::Ttl;
 
 const ASK_EVERY: Duration = Duration::from_millis(500);
@@ -77,26 +76,13 @@ pub async fn until<T>(
 
 /// Fetches JSON. A temporary refusal is a [`NotYet`].
 pub async fn fetch(client: &Client, path: &str) -> anyhow::Result<serde_json::Value> {
-    json_or_not_yet(&send(client.request("GET", path).timeout(PATIENCE)).await?)
-}
-
-/// Like [`fetch`], for a node's own view. The node then asks no other, unless its release is older than 0.5.0.
-pub async fn fetch_local(client: &Client, path: &str) -> anyhow::Result<serde_json::Value> {
-    let response =
-        send(client.request("GET", &format!("{path}?local=true")).timeout(PATIENCE)).await?;
-    match response.status {
-        StatusCode::BAD_REQUEST => fetch(client, path).await,
-        _ => json_or_not_yet(&response),
-    }
-}
-
-fn json_or_not_yet(response: &Answer) -> anyhow::Result<serde_json::Value> {
+    let response = send(client.request("GET", path).timeout(PATIENCE)).await?;
     if response.status.is_server_error() || response.status == StatusCode::TOO_MANY_REQUESTS {
         // Leave out the request id. Otherwise each poll would seem to fail for a new reason.
-        let why = problem(response).downcast::<Refused>();
+        let why = problem(&response).downcast::<Refused>();
         bail!(NotYet(why.map_or_else(|other| other.to_string(), |refused| refused.detail)));
     }
-    json(response)
+    json(&response)
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! Explains from a cluster's view what a restart waits for.
 
 use super::cluster::{ClusterView, NodeRole, NodeState, NodeView};
-use starling_types::STARTS_SINCE;
 
 impl ClusterView {
     /// All nodes except the candidates.
@@ -41,14 +40,7 @@ impl ClusterView {
     }
 
     fn why_incomplete(&self, node: &NodeView) -> Option<String> {
-        node.why_lacking().or_else(|| self.unreported(node)).or_else(|| self.damaged(node))
-    }
-
-    /// Names a node that has sent no status since its start, so that nobody knows what it lacks. The nodes of an older
-    /// cluster may never send one.
-    fn unreported(&self, node: &NodeView) -> Option<String> {
-        let is_expected = self.feature_level >= STARTS_SINCE.get();
-        (is_expected && node.status.is_none()).then(|| format!("{} has not reported yet", node.id))
+        node.why_lacking().or_else(|| node.unreported()).or_else(|| self.damaged(node))
     }
 
     /// Names a node whose damaged keys count towards no read yet. No wait helps while a node is down, or if a key is lost.
@@ -91,6 +83,11 @@ impl NodeView {
             _ => &format!("has not caught up in exact bucket {}", status?.behind_in.first()?),
         };
         Some(format!("{} {why}", self.id))
+    }
+
+    /// Names a node that has sent no status since its start, so that nobody knows what it lacks.
+    fn unreported(&self) -> Option<String> {
+        self.status.is_none().then(|| format!("{} has not reported yet", self.id))
     }
 
     fn dead_link(&self) -> Option<String> {

@@ -117,7 +117,7 @@ impl Operations {
             ("at_least", single(&self.at_least)),
             ("at_most", single(&self.at_most)),
         ];
-        // Older releases refuse even an empty `expect`.
+        // Even an empty `expect` needs the right `read`.
         if !self.expect.is_empty() {
             objects.push(("expect", single(&self.expect)));
         }

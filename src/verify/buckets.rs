@@ -60,12 +60,6 @@ fn properties(kind: BucketKind) -> Value {
     }
 }
 
-pub(crate) async fn feature_level(run: &Run) -> anyhow::Result<u64> {
-    let response = run.insist(&Request::get("/v1/cluster".into()), Instant::now() + PATIENCE).await;
-    ensure!(response.status == 200, "can't read the cluster's state: {}", response.detail());
-    Ok(response.json()["feature_level"].as_u64().unwrap_or(0))
-}
-
 /// Sets the required properties on each bucket that lacks them.
 pub(crate) async fn prepare(run: &Run) -> anyhow::Result<()> {
     let mut changes = Vec::new();

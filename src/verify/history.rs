@@ -33,12 +33,6 @@ pub struct RunFacts {
     pub nodes: Vec<String>,
     /// The names of the workloads.
     pub workloads: Vec<String>,
-    /// The cluster's feature level was too low for a document bucket.
-    pub lacks_documents: bool,
-    /// The cluster's feature level was too low for indexes.
-    pub lacks_indexes: bool,
-    /// The cluster's feature level was too low for sessions.
-    pub lacks_sessions: bool,
     /// How long the workloads ran.
     pub duration_us: u64,
     /// Nodes whose replicas were down or incomplete at the end.

@@ -21,15 +21,6 @@ use crate::{buckets, ending, sites};
 /// The timeout of requests that are sent before or after the workloads.
 const UNHURRIED: Duration = Duration::from_secs(5);
 
-/// The feature level that document buckets require.
-const DOCUMENTS_LEVEL: u64 = 3;
-
-/// The feature level that indexes require.
-const INDEXES_LEVEL: u64 = 3;
-
-/// The feature level that sessions and `max_staleness` require.
-const SESSIONS_LEVEL: u64 = 3;
-
 /// The settings of a run.
 pub struct Plan {
     pub nodes: Nodes,
@@ -99,7 +90,7 @@ pub fn run(
 async fn run_plan(plan: Plan, progress: Arc<Progress>) -> anyhow::Result<History> {
     let mut runs = Run::at_each_site(plan, &progress);
     match &mut runs[..] {
-        [run] => prepare_alone(run).await?,
+        [run] => buckets::prepare(run).await?,
         runs => sites::prepare(runs).await?,
     }
     let begun = Instant::now();
@@ -122,24 +113,6 @@ async fn run_plan(plan: Plan, progress: Arc<Progress>) -> anyhow::Result<History
     history.run.left_behind = cleaned.err().map(|error| error.to_string());
     history.operations.sort_by_key(|operation| operation.begun_us);
     Ok(history)
-}
-
-/// Prepares a single-site run. Leaves out the workloads that need a higher feature level than the cluster has.
-async fn prepare_alone(run: &mut Run) -> anyhow::Result<()> {
-    let level = buckets::feature_level(run).await?;
-    if level < SESSIONS_LEVEL {
-        run.workloads.retain(|workload| !workload.has_sessions());
-        run.history().run.lacks_sessions = true;
-    }
-    if level < INDEXES_LEVEL {
-        run.workloads.retain(|workload| !workload.bucket.has_indexes());
-        run.history().run.lacks_indexes = true;
-    }
-    if level < DOCUMENTS_LEVEL {
-        run.workloads.retain(|workload| workload.bucket != BucketKind::Documents);
-        run.history().run.lacks_documents = true;
-    }
-    buckets::prepare(run).await
 }
 
 impl Plan {

@@ -10,7 +10,6 @@ mod summary;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use http::StatusCode;
 use serde_json::{Map, Value};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -50,11 +49,7 @@ pub(super) async fn run(args: BenchArgs) -> anyhow::Result<Outcome> {
     }
     let first_write = Instant::now();
     if let Some((first, count)) = args.keys_to_load(&plan) {
-        let loads = match has_batches(&args.client()?).await {
-            true => plan.to_load_in_batches(first, count),
-            false => vec![(plan.to_load(first, count), 1)],
-        };
-        for (load, keys) in loads {
+        for (load, keys) in plan.to_load_in_batches(first, count) {
             let live = Live::new("loading", &load, keys);
             let Some(loaded) = unless_stopped(block(load, &stop, live, None).await, &stop)? else {
                 return Ok(Outcome::Interrupted);
@@ -120,12 +115,6 @@ async fn allow_edits(client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
     }
     let patch = serde_json::json!({"documents": true});
     json(&send(client.request("PATCH", &path).json(&patch)).await?).map(drop)
-}
-
-/// Whether the node supports batches; release 0.1.0 does not. An unreachable node is reported later, by the load.
-async fn has_batches(client: &Client) -> bool {
-    let answer = send(client.request("HEAD", "/v1/batch")).await;
-    answer.is_ok_and(|answer| answer.status != StatusCode::NOT_FOUND)
 }
 
 /// Runs a plan on threads of its own, so that this runtime stays free.

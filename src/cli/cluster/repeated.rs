@@ -35,8 +35,7 @@ pub(super) fn recognise(cluster: &ClusterView, change: &ChangeRequest) -> Option
     };
     let has_it = dead.is_empty() && !placed().any(is_moving) && fits(&places(placed()), change);
     let Some(transition) = &cluster.transition else { return has_it.then_some(Repeated::Finished) };
-    // Nodes of older releases don't tell the next layout.
-    if transition.nodes.is_empty() || !fits(&transition.nodes, change) {
+    if !fits(&transition.nodes, change) {
         return None;
     }
     let stays = |node: &NodeView| transition.nodes.iter().any(|place| place.id == node.id);

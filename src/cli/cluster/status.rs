@@ -14,8 +14,8 @@ use starling_admin::words::span;
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView, RingView, TransitionView};
 use starling_api::status::CopiesView;
 use starling_api::verdict::Severity;
+use starling_types::NodeId;
 use starling_types::printable::escape_lines;
-use starling_types::{DROPS_SINCE, NodeId};
 
 /// Shows the cluster as one of its nodes sees it.
 #[derive(Args, Debug)]
@@ -80,7 +80,7 @@ fn advise(answer: &mut Value, cluster: &ClusterView) {
 
 /// The rendered status of the cluster.
 pub(super) struct Page {
-    /// Whether data is safe, and what to do. For nodes of release 0.1.0, which give no verdict: how many nodes are up.
+    /// Whether data is safe, and what to do. For an isolated token, which gets no verdict: how many nodes are up.
     pub(super) sentence: String,
     /// The whole page, with colours. Users' text in it is escaped.
     pub(super) text: String,
@@ -141,14 +141,13 @@ fn render(cluster: &ClusterView, ring: Option<&RingView>, colours: bool) -> Stri
     head + &nodes(cluster, colours) + "\n" + &summary(cluster, ring) + &transition(cluster)
 }
 
-/// Renders the last backup and the `declared_only` setting. A cluster below feature level 3 has neither.
+/// Renders the last backup and the `declared_only` setting.
 fn properties(cluster: &ClusterView) -> String {
     let backup = match &cluster.last_backup {
         Some(last) => {
             format!("last complete backup: {} ago, at {}\n", span(last.age_seconds), last.finished)
         }
-        None if cluster.feature_level >= DROPS_SINCE.get() => "last complete backup: none\n".into(),
-        None => String::new(),
+        None => "last complete backup: none\n".into(),
     };
     let history = cluster.history.as_ref().map(|history| {
         format!(
@@ -204,8 +203,8 @@ fn colour(state: NodeState) -> Option<u8> {
     }
 }
 
-/// Counts the partitions with too few live copies for a quorum, for every `n` in use. `None` if the node runs release
-/// 0.1.0 and does not report copies, or if there are fewer nodes than replicas.
+/// Counts the partitions with too few live copies for a quorum, for every `n` in use. `None` for an isolated token, or
+/// if there are fewer nodes than replicas.
 fn counted(cluster: &ClusterView) -> Option<usize> {
     let main = cluster.copies.as_ref().filter(|_| cluster.under_replicated == 0)?;
     let lacking = |copies: &CopiesView| -> u32 {
@@ -215,8 +214,8 @@ fn counted(cluster: &ClusterView) -> Option<usize> {
     Some(lacking.sum::<u32>() as usize)
 }
 
-/// Uses the ring to count the partitions that lack a live quorum. Needed for nodes that don't report copies. Covers
-/// only the cluster's default `n`.
+/// Uses the ring to count the partitions that lack a live quorum. Needed if there are fewer nodes than replicas.
+/// Covers only the cluster's default `n`.
 fn without_quorum(cluster: &ClusterView, ring: &RingView) -> usize {
     // A node that comes back without its data is listed a second time. That entry does not count.
     let holds = |node: &NodeView| matches!(node.role, NodeRole::Member | NodeRole::Leaving);

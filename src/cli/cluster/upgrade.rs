@@ -66,16 +66,16 @@ mod tests {
     #[test]
     fn the_end_of_rollback_is_announced_before_and_after() {
         let mut upgrade = UpgradeView {
-            feature_level: 1,
-            release_needed: "0.2.0".into(),
-            waiting_for: Some("release 0.2.0 or later on b".into()),
+            feature_level: 6,
+            release_needed: "0.7.0".into(),
+            waiting_for: Some("release 0.7.0 or later on b".into()),
             hold_seconds: None,
             without_way_back: Vec::new(),
         };
         assert_eq!(
             describe(&upgrade),
-            "upgrade to feature level 1: waits for release 0.2.0 or later on b; from then on every \
-             node needs release 0.2.0 or later\n"
+            "upgrade to feature level 6: waits for release 0.7.0 or later on b; from then on every \
+             node needs release 0.7.0 or later\n"
         );
         upgrade.without_way_back.push(NodeId::new("a").expect("valid"));
         assert!(describe(&upgrade).ends_with("a can't go back to an older release any more\n"));

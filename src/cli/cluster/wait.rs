@@ -11,7 +11,7 @@ use crate::exit::Outcome;
 use crate::output::{self, tell};
 use starling_admin::client::{Client, read, send};
 use starling_admin::errors::WrongUsage;
-use starling_admin::polling::{self, NotYet, PATIENCE, fetch, fetch_local};
+use starling_admin::polling::{self, NotYet, PATIENCE, fetch};
 use starling_api::cluster::{ClusterView, NodeState, NodeView};
 use starling_api::repair::RepairView;
 use starling_api::verdict::Severity;
@@ -75,8 +75,7 @@ impl Wait<'_> {
         let mut cluster: ClusterView = read(&fetch(&self.client, "/v1/cluster").await?)?;
         self.args.node.endpoints().locate(&mut cluster).await;
         let nodes = awaited(&cluster, self.args.only.as_ref())?;
-        // Older releases have no verdict, and don't report `may_stop`.
-        self.may_stop = cluster.verdict.is_none() || nodes.iter().all(|node| node.may_stop);
+        self.may_stop = nodes.iter().all(|node| node.may_stop);
         let risk =
             cluster.verdict.as_ref().filter(|it| matches!(&*it.code, "damaged-keys" | "alarm"));
         self.warning = risk.map(|it| it.sentence.clone());
@@ -92,7 +91,7 @@ impl Wait<'_> {
         };
         self.compared_since = Some(since);
         for (node, client) in nodes.iter().zip(&clients) {
-            let repair: RepairView = read(&fetch_local(client, "/v1/repair").await?)?;
+            let repair: RepairView = read(&fetch(client, "/v1/repair?local=true").await?)?;
             let is_up = |id: &NodeId| {
                 cluster.members().any(|it| it.id == *id && it.state != NodeState::Down)
             };
@@ -110,7 +109,7 @@ impl Wait<'_> {
     async fn check_seen(&self, cluster: &ClusterView, awaited: &[&NodeView]) -> anyhow::Result<()> {
         for node in cluster.members().filter(|node| node.state == NodeState::Up) {
             let client = self.args.node.endpoints().client_for(cluster, node)?;
-            let theirs: ClusterView = read(&fetch_local(&client, "/v1/cluster").await?)?;
+            let theirs: ClusterView = read(&fetch(&client, "/v1/cluster?local=true").await?)?;
             let is_seen =
                 |id: &NodeId| theirs.members().any(|it| it.id == *id && it.state == NodeState::Up);
             if let Some(unseen) = awaited.iter().find(|it| !is_seen(&it.id)) {
@@ -181,7 +180,13 @@ mod tests {
     use crate::cluster::tests::cluster;
 
     fn node(id: &str, state: &str, may_stop: bool) -> Value {
-        json!({"id": id, "state": state, "may_stop": may_stop, "http": "host:7070"})
+        let status = json!({
+            "age_seconds": 0, "started": "", "disk_bytes": 0, "takes_writes": true, "incomplete_partitions": 0,
+            "damaged_keys": 0, "alarms": [], "hints": 0, "hint_bytes": 0, "oldest_proof_seconds": 0,
+            "overloaded": false, "requests": {"reads": 0, "writes": 0, "refused": 0, "failed": 0}, "latency_ms": {},
+            "behind_in": [], "indexing": [], "unreached": [],
+        });
+        json!({"id": id, "state": state, "may_stop": may_stop, "http": "host:7070", "status": status})
     }
 
     fn missing(nodes: &[Value], only: Option<&str>) -> Option<String> {
@@ -201,7 +206,7 @@ mod tests {
     #[test]
     fn a_node_that_is_up_is_awaited_until_it_has_reported() {
         let mut cluster = cluster(&[node("a", "up", true)], &json!(null));
-        cluster.feature_level = 4;
+        cluster.nodes[0].status = None;
         let error = awaited(&cluster, None).expect_err("it has no status");
         assert_eq!(error.to_string(), "a has not reported yet");
     }
@@ -209,11 +214,7 @@ mod tests {
     #[test]
     fn damaged_keys_are_awaited_unless_they_are_lost() {
         let mut damaged = node("a", "up", true);
-        damaged["status"] = json!({
-            "age_seconds": 0, "started": "", "disk_bytes": 0, "takes_writes": true, "incomplete_partitions": 0,
-            "damaged_keys": 7, "alarms": [], "hints": 0, "hint_bytes": 0, "oldest_proof_seconds": 0,
-            "overloaded": false, "requests": {"reads": 0, "writes": 0, "refused": 0, "failed": 0}, "latency_ms": {},
-        });
+        damaged["status"]["damaged_keys"] = 7.into();
         let mut cluster = cluster(&[damaged], &json!(null));
         for (code, expected) in
             [("alarm", Some("a is replacing damaged records")), ("damaged-keys", None)]

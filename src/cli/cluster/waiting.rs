@@ -1,7 +1,6 @@
 //! Advice for a transition that waits for a node that is down.
 
 use starling_api::cluster::{ClusterView, NodeRole, NodeView, PhaseView};
-use starling_types::LOST_SOURCES_SINCE;
 
 /// Returns advice for each node that blocks the transition because it is down.
 pub(super) fn advice(cluster: &ClusterView) -> Vec<String> {
@@ -19,16 +18,16 @@ pub(super) fn advice(cluster: &ClusterView) -> Vec<String> {
         of_this_name.all(|node| node.role == NodeRole::Joining)
     };
     let joining = cluster.nodes.iter().filter(|node| node.role == NodeRole::Joining).count();
-    let goes_on_without = |id: &String| {
-        cluster.feature_level >= LOST_SOURCES_SINCE.get() && (joining > 1 || !is_new(id))
+    let advise = |id: &String| {
+        if is_ending {
+            to_end(id)
+        } else if joining <= 1 && is_new(id) {
+            to_do_without(id)
+        } else {
+            to_give_up(id)
+        }
     };
-    down.map(|id| match is_ending {
-        true => to_end(id),
-        false if goes_on_without(id) => to_give_up(id),
-        false if is_new(id) => to_do_without(id),
-        false => to_go_on(id),
-    })
-    .collect()
+    down.map(advise).collect()
 }
 
 fn to_do_without(id: &str) -> String {
@@ -41,13 +40,6 @@ fn to_give_up(id: &str) -> String {
     format!(
         "{id} is down, and the transition waits for it: start it. If it will never run again: `starling cluster apply \
          --dead {id} --yes`. The transition then goes on without it"
-    )
-}
-
-fn to_go_on(id: &str) -> String {
-    format!(
-        "{id} is down, and the change waits for it: start it. If it will never run again: `starling \
-         cluster abort`, and apply the change again with `--dead {id}`"
     )
 }
 
@@ -87,7 +79,7 @@ mod tests {
             said_of_b.starts_with("b is down") && said_of_b.contains("--dead b"),
             "{said_of_b}"
         );
-        assert!(said_of_b.contains("starling cluster abort"), "{said_of_b}");
+        assert!(said_of_b.ends_with("goes on without it"), "{said_of_b}");
         let [said_of_b] = &text_of("finish", &["b"])[..] else { panic!("b alone is down") };
         assert!(!said_of_b.contains("abort"), "the new layout holds: {said_of_b}");
         assert!(text_of("prepare", &["a"]).is_empty());

@@ -13,10 +13,9 @@ use super::plan::Plan;
 use crate::site;
 use starling_admin::access::Access;
 use starling_admin::client::{Client, problem, read};
-use starling_api::cluster::ClusterView;
 use starling_api::sites::SiteChange;
 use starling_api::tokens::MadeToken;
-use starling_types::{SITES_SINCE, SiteName};
+use starling_types::SiteName;
 
 const BUCKET: &str = "demo";
 
@@ -57,10 +56,6 @@ impl<'a> DevSite<'a> {
         let admin_token = folder.admin_token(nodes[0]);
         let client =
             crate::client::connect(&urls[0], &Access::with_token_file(admin_token.clone()))?;
-        // On a busy machine, a new cluster can be ready before its feature level has risen.
-        while client.get::<ClusterView>("/v1/cluster").await?.feature_level < SITES_SINCE.get() {
-            sleep(POLL_INTERVAL).await;
-        }
         let mut address = SiteChange { urls, ca: None, token: None };
         if admin_token.is_some() {
             let request = json!({"name": "sites", "rights": ["replicate"], "buckets": ["*"]});

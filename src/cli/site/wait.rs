@@ -45,11 +45,8 @@ pub(super) async fn run(args: &SiteWaitArgs) -> anyhow::Result<()> {
 async fn refuse_lost_disks(client: &Client) -> anyhow::Result<()> {
     let cluster: ClusterView = read(&polling::fetch(client, "/v1/cluster").await?)?;
     let Some(verdict) = cluster.verdict else { return Ok(()) };
-    // Nodes before 0.6.0 show it only in their advice.
-    let mut commands = verdict.advice.iter().filter_map(|it| it.command.as_ref());
-    let is_advised = verdict.code == "no-quorum" && commands.any(|it| it.contains("--accept-loss"));
     ensure!(
-        !verdict.lost_disks.unwrap_or(is_advised),
+        verdict.lost_disks != Some(true),
         NotYet(
             "this site has lost disks, and perhaps pulled keys; follow `starling cluster status`"
                 .into()

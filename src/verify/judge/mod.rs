@@ -131,21 +131,6 @@ fn notes(run: &RunFacts, operations: &[Operation], nodes: &[NodeFigures]) -> Vec
     let useless = nodes.iter().filter(|node| node.failed == node.requests);
     let mut notes: Vec<String> =
         useless.map(|it| format!("No request through {} succeeded.", it.node)).collect();
-    if run.lacks_documents {
-        notes.push(
-            "The workloads counters and conditions did not run: they need a finished upgrade to release 0.4.0."
-                .into(),
-        );
-    }
-    if run.lacks_indexes {
-        notes.push("The workloads queries and claims did not run: they need a finished upgrade to release 0.4.0.".into());
-    }
-    if run.lacks_sessions {
-        notes.push(
-            "The workloads of sessions did not run: they need a finished upgrade to release 0.4.0."
-                .into(),
-        );
-    }
     if run.resets > 0 {
         notes.push(format!("Follower resets, not counting the initial ones: {}.", run.resets));
     }
