@@ -1,7 +1,7 @@
 // Follows the changes of a bucket, and waits for the change of one key.
 import { isMissing } from "./core/answer.js";
 import { read } from "./entry.js";
-import { Refused, Unavailable } from "./errors.js";
+import { Unavailable } from "./errors.js";
 import { keyPath, nameOf, toBytes } from "./keys.js";
 import { milliseconds, readLevel, } from "./options.js";
 import { allUnpacked, unpacked } from "./packing.js";
@@ -55,17 +55,10 @@ export async function* changes(scope, prefix, options) {
         yield { entries, next, reset, caughtUp, [Symbol.iterator]: () => entries[Symbol.iterator]() };
     }
 }
-async function sendWithPosition(transport, request, since, task) {
+function sendWithPosition(transport, request, since, task) {
     if (since.length > MAX_URL_POSITION_CHARS) {
         const headers = { "Content-Type": "text/plain" };
-        try {
-            return await transport.send({ ...request, method: "POST", headers, body: since }, task);
-        }
-        catch (error) {
-            // Older nodes accept only GET.
-            if (!(error instanceof Refused && error.status === 405))
-                throw error;
-        }
+        return transport.send({ ...request, method: "POST", headers, body: since }, task);
     }
     const parameters = { ...request.parameters, since };
     return transport.send({ ...request, method: "GET", parameters }, task);

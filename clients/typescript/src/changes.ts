@@ -3,7 +3,7 @@
 import { type Answer, isMissing } from "./core/answer.js";
 import type { Task } from "./core/task.js";
 import { type Entry, read } from "./entry.js";
-import { Refused, Unavailable } from "./errors.js";
+import { Unavailable } from "./errors.js";
 import { type Key, keyPath, nameOf, toBytes } from "./keys.js";
 import {
   type CallOptions,
@@ -88,7 +88,7 @@ export async function* changes<T extends V, V>(
   }
 }
 
-async function sendWithPosition(
+function sendWithPosition(
   transport: Transport,
   request: Omit<Request, "method">,
   since: string,
@@ -96,12 +96,7 @@ async function sendWithPosition(
 ): Promise<Answer> {
   if (since.length > MAX_URL_POSITION_CHARS) {
     const headers = { "Content-Type": "text/plain" };
-    try {
-      return await transport.send({ ...request, method: "POST", headers, body: since }, task);
-    } catch (error) {
-      // Older nodes accept only GET.
-      if (!(error instanceof Refused && error.status === 405)) throw error;
-    }
+    return transport.send({ ...request, method: "POST", headers, body: since }, task);
   }
   const parameters = { ...request.parameters, since };
   return transport.send({ ...request, method: "GET", parameters }, task);

@@ -21,17 +21,12 @@ const MAX_URL_POSITION_CHARS = 2000;
  * @param {string} position
  * @param {AbortSignal} signal
  */
-async function waitForChanges(url, position, signal) {
+function waitForChanges(url, position, signal) {
   const waitUrl = `${url}&wait=${WAIT_MS}ms`;
   const options = { signal, waitMs: WAIT_MS };
   if (position.length > MAX_URL_POSITION_CHARS) {
-    try {
-      const headers = { "Content-Type": "text/plain" };
-      return await ask(waitUrl, { ...options, method: "POST", headers, body: position });
-    } catch (error) {
-      // Older nodes accept only GET.
-      if (!(error instanceof Refusal && error.status === 405)) throw error;
-    }
+    const headers = { "Content-Type": "text/plain" };
+    return ask(waitUrl, { ...options, method: "POST", headers, body: position });
   }
   return ask(`${waitUrl}&since=${encodeURIComponent(position)}`, options);
 }

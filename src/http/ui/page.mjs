@@ -60,8 +60,6 @@ async function poll() {
 /** @param {Cluster} latest */
 function showCluster(latest) {
   const { cluster_id: id, this_node: node, nodes, epoch, layout_version: layout, verdict } = latest;
-  // Behind a proxy, any node may respond.
-  if (verdict === undefined) throw new Refusal({ detail: `${node} runs an older release, which has no such page` });
   const states = (/** @type {Cluster} */ of) => `${of.layout_version} ${of.nodes.map(({ state }) => state)}`;
   if (cluster && states(cluster) !== states(latest)) dispatchEvent(new Event("nodeschange"));
   cluster = latest;

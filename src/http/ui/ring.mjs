@@ -35,8 +35,8 @@ export function showRing(cluster, table, next) {
   at("ring-about").textContent =
     `The hash of a key puts it into one of ${count(table.partitions.length, "partition")}. Each is kept on ` +
     `${count(copies, "node")}${copies > 1 ? ", and more than half of them must respond" : ""}. Point at a node above to see what it holds.`;
-  // The node knows which copies lack data. Older releases don't report that.
-  fill(at("legend"), legend(cluster.copies?.partitions ?? countCopies(partitions), copies));
+  // The node knows which copies lack data.
+  fill(at("legend"), legend(cluster.copies?.partitions ?? [], copies));
   const others = cluster.bucket_copies.flatMap(({ wanted, partitions }) => [
     make("p", {}, `Buckets with an n of ${wanted}:`),
     make("ul", { class: "legend" }, legend(partitions, Math.min(wanted, holders))),
@@ -84,12 +84,7 @@ export function refusedWithout(node) {
   return hang.length;
 }
 
-/**
- * How many partitions have 0, 1, 2, … copies up.
- * @param {Partition[]} partitions
- */
-function countCopies(partitions) {
-  /** @type {number[]} */
+/** @type {number[]} */
   const counts = [];
   for (const { up } of partitions) counts[up] = (counts[up] ?? 0) + 1;
   return counts;

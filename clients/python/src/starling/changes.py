@@ -6,7 +6,7 @@ from typing import Any
 from .answers import Answer
 from .calls import Calls
 from .entry import Entry, Found, Missing
-from .errors import Refused, Unavailable
+from .errors import Unavailable
 from .keys import Key, encode, path_of
 from .nodes import log
 from .options import OF_READS
@@ -82,13 +82,8 @@ class Follower[T]:
         if len(self._since) > _MAX_URL_POSITION_CHARS:
             headers = [("Content-Type", "text/plain")]
             request = Request("POST", path, self._query, headers, self._since.encode())
-            request.waits_until = waits_until
-            try:
-                return (yield from sender.send(request, deadline))
-            except Refused as error:
-                if error.status != 405:  # Older nodes accept only GET.
-                    raise
-        request = Request("GET", path, f"{self._query}&since={encode(self._since)}")
+        else:
+            request = Request("GET", path, f"{self._query}&since={encode(self._since)}")
         request.waits_until = waits_until
         return (yield from sender.send(request, deadline))
 

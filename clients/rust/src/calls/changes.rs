@@ -105,10 +105,9 @@ impl<F: Format> Changes<F> {
         if !self.prefix.as_bytes().is_empty() {
             query += &format!("&prefix={}", percent_encode(self.prefix.as_bytes(), ENCODED));
         }
-        let mut is_posted = self.since.len() > LONGEST_IN_URL;
         let answer = loop {
             let mut request = Outgoing::new(Method::GET, path.clone(), query.clone());
-            if is_posted {
+            if self.since.len() > LONGEST_IN_URL {
                 (request.method, request.body) = (Method::POST, self.since.clone().into());
                 request.set("content-type", "text/plain")?;
             } else {
@@ -116,8 +115,6 @@ impl<F: Format> Changes<F> {
             }
             let deadline = begin_poll(&self.scope, &mut request, self.wait)?;
             match self.scope.sender.send(&mut request, deadline).await {
-                // Nodes before 0.5.0 take only a GET.
-                Err(error) if is_posted && rejects_method(&error) => is_posted = false,
                 Err(Error::Unavailable(why)) => {
                     tracing::warn!(
                         "the changes of {} are requested again: {why}",
@@ -137,10 +134,6 @@ impl<F: Format> Changes<F> {
         self.wait = if page.caught_up { POLL } else { Duration::ZERO };
         Ok(page)
     }
-}
-
-fn rejects_method(error: &Error) -> bool {
-    error.answer().is_some_and(|answer| answer.status == StatusCode::METHOD_NOT_ALLOWED)
 }
 
 impl<F: Format> std::fmt::Debug for Changes<F> {

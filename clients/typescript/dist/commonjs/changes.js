@@ -52,16 +52,10 @@ async function* changes(scope, prefix, options) {
         yield { entries, next, reset, caughtUp, [Symbol.iterator]: () => entries[Symbol.iterator]() };
     }
 }
-async function sendWithPosition(transport, request, since, task) {
+function sendWithPosition(transport, request, since, task) {
     if (since.length > MAX_URL_POSITION_CHARS) {
         const headers = { "Content-Type": "text/plain" };
-        try {
-            return await transport.send({ ...request, method: "POST", headers, body: since }, task);
-        }
-        catch (error) {
-            if (!(error instanceof errors_js_1.Refused && error.status === 405))
-                throw error;
-        }
+        return transport.send({ ...request, method: "POST", headers, body: since }, task);
     }
     const parameters = { ...request.parameters, since };
     return transport.send({ ...request, method: "GET", parameters }, task);

@@ -24,8 +24,6 @@ _SESSION_PREFIX = "django.contrib.sessions.cache"
 _ADDED_BY_CLIENT = (
     "wrong-type",  # Python can add other numbers too.
     "documents-off",  # The bucket was just dropped.
-    "invalid-parameter",  # The node is older than 0.6.0.
-    "upgrade-unfinished",
 )
 
 
