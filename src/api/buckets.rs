@@ -59,7 +59,6 @@ pub struct BucketContents {
     /// The size of their values.
     pub bytes: u64,
     /// The size of the values that have expired, and still take space.
-    #[serde(default)]
     pub expired_bytes: u64,
     /// Whether the numbers are computed from a sample.
     pub estimated: bool,

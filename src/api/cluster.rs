@@ -35,38 +35,27 @@ pub struct ClusterView {
     /// Partitions with fewer replicas in the layout than the cluster's N, or than some bucket's N.
     pub under_replicated: u32,
     /// The feature level that all nodes support. It rises after an upgrade, and never falls.
-    #[serde(default)]
     pub feature_level: u8,
     /// The pending upgrade, if the nodes' releases allow a higher feature level.
-    #[serde(default)]
     pub upgrade: Option<UpgradeView>,
     /// Whether all data is safe, and what to do.
-    #[serde(default)]
     pub verdict: Option<VerdictView>,
     /// How many live copies the partitions have, for the cluster's default replication factor.
-    #[serde(default)]
     pub copies: Option<CopiesView>,
     /// Like `copies`, for each other replication factor that some bucket uses.
-    #[serde(default)]
     pub bucket_copies: Vec<CopiesView>,
-    /// The size limits of the responding node; null if it did not report them.
-    #[serde(default)]
-    pub limits: Option<LimitsView>,
+    /// The size limits of the responding node.
+    pub limits: LimitsView,
     /// Whether only buckets with properties of their own take writes.
-    #[serde(default)]
     pub declared_only: bool,
     /// How many drops of buckets have ended.
-    #[serde(default)]
     pub finished_drops: u64,
     /// The last complete backup; null if the cluster knows of none.
-    #[serde(default)]
     pub last_backup: Option<LastBackupView>,
     /// The histories that recorders have reported. `null` if there are none.
-    #[serde(default)]
     pub history: Option<HistoryView>,
     /// The responding node's time, in RFC 3339 format. This clock decides when values expire.
-    #[serde(default)]
-    pub time: Option<String>,
+    pub time: String,
 }
 
 /// A change of the cluster's properties. Absent ones stay as they are.
@@ -157,23 +146,18 @@ pub struct NodeView {
     /// The release that it runs, if known.
     pub software: Option<String>,
     /// When the responding node saw `state` change (RFC 3339); null if it has not changed.
-    #[serde(default)]
     pub since: Option<String>,
     /// Whether every partition and exact bucket keeps its quorums if this node stops now. Nodes that are suspect,
     /// stopping, or slower than this one don't count.
-    #[serde(default)]
     pub may_stop: bool,
     /// Why it may not stop, such as `node-2 is slow`; null if it may, or if no wait can change that.
     #[serde(default)]
     pub stop_waits_while: Option<String>,
     /// Whether its callers need a token: `off`, `warn` or `enforce`; null if not reported.
-    #[serde(default)]
     pub auth: Option<String>,
     /// The last status that the node reported; null if there is none.
-    #[serde(default)]
     pub status: Option<StatusView>,
     /// Whether it uses TLS on both ports; null if not reported.
-    #[serde(default)]
     pub tls: Option<bool>,
 }
 
@@ -246,10 +230,8 @@ pub struct TransitionView {
     /// The reasons why the transition is waiting.
     pub waiting_for: Vec<String>,
     /// The nodes of the layout after the transition.
-    #[serde(default)]
     pub nodes: Vec<PlaceView>,
     /// The nodes that the transition does not wait for, because they were declared dead.
-    #[serde(default)]
     pub dead: Vec<NodeId>,
 }
 

@@ -2,8 +2,8 @@
 //! sends and describes them, and the commands read them.
 //!
 //! Nodes and commands can be of different releases, so responses are read leniently. Unknown fields are ignored, a field
-//! that 0.1.0 does not have gets `#[serde(default)]`, and enums have `Unknown` for the values of later releases. Requests
-//! are read strictly: a node refuses what it does not know.
+//! that the previous release or an old backup lacks gets `#[serde(default)]`, and enums have `Unknown` for the values of
+//! later releases. Requests are read strictly: a node refuses what it does not know.
 //!
 //! `/openapi.json` takes its schemas from these types, and their descriptions from the comments here. A type that is
 //! marked as `inline` has no name there, but is described where it is used.

@@ -19,7 +19,6 @@ pub struct RepairView {
     /// Every other node that shares vnodes with this one.
     pub pairs: Vec<PairView>,
     /// The hints and pairs of every node that has reported recently, including this one.
-    #[serde(default)]
     pub nodes: Vec<NodeRepairView>,
 }
 

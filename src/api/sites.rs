@@ -77,7 +77,7 @@ pub struct PullView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub named_there: Option<bool>,
-    /// The other site's pull from this one. Absent until that site has reported it; release 0.4.0 does not.
+    /// The other site's pull from this one. Absent until that site has reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "ReversePull")]
     pub reverse: Option<ReversePull>,

@@ -38,22 +38,16 @@ pub struct StatusView {
     /// How long such requests took in the last minute or so.
     pub latency_ms: LatencyView,
     /// If its clock is wrong: how far it is ahead of most other clocks. Negative if it is behind.
-    #[serde(default)]
     pub clock_ahead_ms: Option<i64>,
     /// If its disk is slow: how long a sync takes.
-    #[serde(default)]
     pub slow_sync_ms: Option<u64>,
     /// If it has stepped aside: what is slow. One of `disk-writes`, `disk-reads`, `network` and `processor`.
-    #[serde(default)]
     pub sick: Option<String>,
     /// The exact buckets that this node should hold, but whose writes it has not caught up with.
-    #[serde(default)]
     pub behind_in: Vec<Bucket>,
     /// The buckets in which it is building an index.
-    #[serde(default)]
     pub indexing: Vec<Bucket>,
     /// The nodes that are up, and that it does not reach.
-    #[serde(default)]
     pub unreached: Vec<NodeId>,
 }
 

@@ -17,13 +17,16 @@ fn responses_of_later_releases_can_be_read() {
     let cluster: ClusterView = read(json!({
         "cluster_id": "00", "recovery": 0, "epoch": 1, "layout_version": 1, "replication_factor": 3,
         "partitions": 8, "this_node": "a", "under_replicated": 0, "later": {"a": 1},
+        "feature_level": 9, "bucket_copies": [], "declared_only": false, "finished_drops": 0, "time": "",
+        "limits": {"max_value_bytes": 1, "max_siblings": 1, "max_siblings_bytes": 1},
         "nodes": [{
             "id": "a", "zone": "z", "http": null, "peer": "h:1", "weight": 1.0, "state": "frozen",
-            "role": "witness", "vnodes": 8, "software": null, "later": true,
+            "role": "witness", "vnodes": 8, "software": null, "may_stop": true, "later": true,
         }],
         "transition": {
             "from_layout": 1, "to_layout": 2, "phase": "verify", "partitions_total": 1,
             "partitions_done": 0, "bytes_moved": 0, "eta_seconds": null, "waiting_for": [],
+            "nodes": [], "dead": [],
         },
     }));
     let node = &cluster.nodes[0];

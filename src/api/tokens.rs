@@ -68,7 +68,6 @@ pub struct TokenView {
     /// The name in a client certificate that can be used instead of the token.
     pub certificate: Option<String>,
     /// When it was made (RFC 3339).
-    #[serde(default)]
     pub created: Option<String>,
     /// The token's limits. Absent if there are none.
     #[serde(default, skip_serializing_if = "LimitValues::is_empty")]

@@ -14,12 +14,10 @@ pub struct TopView {
     /// The same for keys. Keys that are rarely used may be missing.
     pub keys: Vec<RatesView>,
     /// The same for the names of tokens.
-    #[serde(default)]
     pub tokens: Vec<TokenRatesView>,
     /// Up to 100 keys that had 10 siblings or more within the last five minutes, the most first.
     pub many_siblings: Vec<ManySiblingsView>,
     /// For each bucket, the number of requests that now wait for its changes or stream them.
-    #[serde(default)]
     pub followers: BTreeMap<String, u64>,
 }
 

@@ -12,8 +12,7 @@ pub struct VerdictView {
     /// The severity of a verdict.
     pub severity: Severity,
     /// The highest severity of all situations, including those in `also`.
-    #[serde(default)]
-    pub worst: Option<Severity>,
+    pub worst: Severity,
     /// A machine-readable name of the situation, such as `node-down`.
     pub code: String,
     /// Says whether data is safe, and then what to do.
@@ -25,8 +24,7 @@ pub struct VerdictView {
     /// Other findings, the worst first.
     pub also: Vec<String>,
     /// Whether lost disks have cost a quorum, so that an operator has to accept the loss of their data.
-    #[serde(default)]
-    pub lost_disks: Option<bool>,
+    pub lost_disks: bool,
 }
 
 /// A suggested action.

@@ -33,10 +33,12 @@ pub fn target_on(store: Arc<dyn object_store::ObjectStore>) -> BackupTarget {
 
 /// The view of the first of some members with these states.
 pub(super) fn cluster_view(states: &[&str]) -> ClusterView {
-    let node = |(number, state)| json!({"id": format!("n{number}"), "zone": "", "peer": "", "weight": 1, "state": state, "role": "member", "vnodes": 1});
+    let node = |(number, state)| json!({"id": format!("n{number}"), "zone": "", "peer": "", "weight": 1, "state": state, "role": "member", "vnodes": 1, "may_stop": false});
     let view = json!({
         "cluster_id": "c", "recovery": 0, "epoch": 1, "layout_version": 1, "replication_factor": 3, "partitions": 1,
-        "this_node": "n0", "nodes": Vec::from_iter(states.iter().enumerate().map(node)), "under_replicated": 0
+        "this_node": "n0", "nodes": Vec::from_iter(states.iter().enumerate().map(node)), "under_replicated": 0,
+        "feature_level": 5, "bucket_copies": [], "declared_only": false, "finished_drops": 0, "time": "",
+        "limits": {"max_value_bytes": 1, "max_siblings": 1, "max_siblings_bytes": 1},
     });
     serde_json::from_value(view).expect("a view")
 }

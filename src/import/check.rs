@@ -19,8 +19,7 @@ const CLOCKS_DIFFER_MS: u64 = 24 * 3_600 * 1_000;
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     now: OffsetDateTime,
-    /// `None` for older nodes, which don't report limits.
-    node: Option<LimitsView>,
+    node: LimitsView,
     /// Each entry must say when it was modified.
     needs_dates: bool,
     /// The bucket is exact, so a key can have no siblings.
@@ -35,7 +34,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    pub fn new(node: Option<LimitsView>, now: OffsetDateTime) -> Self {
+    pub fn new(node: LimitsView, now: OffsetDateTime) -> Self {
         Self {
             now,
             node,
@@ -113,24 +112,24 @@ impl Limits {
                     is_plain,
                     "it has metadata or an encoding, which a document can't have; remove them"
                 );
-                let most = self.node.and_then(|node| node.max_value_bytes.try_into().ok());
-                check_document(&body, most.unwrap_or(usize::MAX))?;
+                check_document(&body, self.node.max_value_bytes.try_into().unwrap_or(usize::MAX))?;
             }
             bytes += length;
-            if let Some(LimitsView { max_value_bytes: most, .. }) = self.node {
-                ensure!(
-                    length <= most,
-                    "the value has {length} bytes; the node takes at most {most} (max_value_bytes)"
-                );
-            }
+            let most = self.node.max_value_bytes;
+            ensure!(
+                length <= most,
+                "the value has {length} bytes; the node takes at most {most} (max_value_bytes)"
+            );
         }
-        let Some(node) = self.node.filter(|_| versions.len() > 1) else { return Ok(()) };
-        let (count, most) = (versions.len() as u64, node.max_siblings);
+        if versions.len() <= 1 {
+            return Ok(());
+        }
+        let (count, most) = (versions.len() as u64, self.node.max_siblings);
         ensure!(
             count <= most,
             "it has {count} versions; the node takes at most {most} (max_siblings)"
         );
-        let most = node.max_siblings_bytes;
+        let most = self.node.max_siblings_bytes;
         ensure!(
             bytes <= most,
             "its versions have {bytes} bytes; the node takes at most {most} per key"
@@ -178,7 +177,7 @@ mod tests {
     #[test]
     fn entries_that_a_node_would_reject_are_found_first() {
         let node = LimitsView { max_value_bytes: 10, max_siblings: 3, max_siblings_bytes: 25 };
-        let limits = Limits::new(Some(node), OffsetDateTime::UNIX_EPOCH);
+        let limits = Limits::new(node, OffsetDateTime::UNIX_EPOCH);
         let versions = |count, text: &str| vec![json!({"text": text}); count];
         for (fields, why) in [
             (json!({"text": "", "expires": "1979-12-29T00:00:00Z"}), None),

@@ -28,14 +28,9 @@ impl Cluster {
         let response = client.send_again(|| client.request("GET", "/v1/cluster")).await?;
         let ClusterView { cluster_id, limits, time, nodes, .. } =
             read_supported(&json(&response)?)?;
-        let clock = match time {
-            Some(time) => {
-                let time = OffsetDateTime::parse(&time, &Rfc3339)
-                    .context("the node's time can't be read")?;
-                NodeClock::of_response(time, asked.elapsed(), &client.progress)
-            }
-            None => NodeClock::local(),
-        };
+        let time =
+            OffsetDateTime::parse(&time, &Rfc3339).context("the node's time can't be read")?;
+        let clock = NodeClock::of_response(time, asked.elapsed(), &client.progress);
         let mut limits = Limits::new(limits, clock.now());
         for (node, seconds) in nodes.iter().filter_map(wrong_clock) {
             note!(client, " warning: the clock of {node} is wrong by {}", span(seconds));

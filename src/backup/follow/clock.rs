@@ -29,8 +29,8 @@ pub struct ReportedTime {
 impl ReportedTime {
     /// Corrects the time if the view says how far the node's clock is from the others.
     pub fn of(view: &ClusterView, asked: Instant) -> anyhow::Result<Self> {
-        let time = view.time.as_ref().and_then(|time| OffsetDateTime::parse(time, &Rfc3339).ok());
-        let time = time.context("the node does not report its time: upgrade it")?;
+        let time =
+            OffsetDateTime::parse(&view.time, &Rfc3339).context("the node's time can't be read")?;
         let own = view.nodes.iter().find(|node| node.id == view.this_node);
         // A node that the others outvote reports their time already.
         let is_corrected = view.nodes.len() > 2;
@@ -94,11 +94,12 @@ mod tests {
 
     fn view_at(time: OffsetDateTime, states: &[&str], noticed_ms: Option<i64>) -> ClusterView {
         let time = time.format(&Rfc3339).unwrap();
-        let mut view = ClusterView { time: Some(time), ..crate::tests::cluster_view(states) };
+        let mut view = ClusterView { time, ..crate::tests::cluster_view(states) };
         let status = json!({
             "age_seconds": 0, "started": "", "disk_bytes": 0, "takes_writes": true, "incomplete_partitions": 0, "damaged_keys": 0,
             "alarms": [], "hints": 0, "hint_bytes": 0, "oldest_proof_seconds": 0, "overloaded": false, "latency_ms": {},
-            "requests": {"reads": 0, "writes": 0, "refused": 0, "failed": 0}, "clock_ahead_ms": noticed_ms
+            "requests": {"reads": 0, "writes": 0, "refused": 0, "failed": 0}, "clock_ahead_ms": noticed_ms,
+            "behind_in": [], "indexing": [], "unreached": [],
         });
         view.nodes[0].status = serde_json::from_value(status).unwrap();
         view

@@ -9,8 +9,12 @@ use crate::history::file::KeyState;
 use crate::naming::{now_ms, rfc3339};
 use starling_admin::dump::Entry;
 use starling_admin::node_clock::NodeClock;
+use starling_api::cluster::LimitsView;
 use starling_import::Limits;
 use starling_types::{Bucket, Key};
+
+const UNLIMITED: LimitsView =
+    LimitsView { max_value_bytes: u64::MAX, max_siblings: u64::MAX, max_siblings_bytes: u64::MAX };
 
 const SKIPPED: (KeyAction, bool) = (KeyAction::Nothing, true);
 
@@ -43,7 +47,7 @@ fn plan(states: [Option<&Entry>; 3], fields: &[String], adjust: fn(&mut Limits))
     let mut rules = UndoRules {
         bucket,
         fields,
-        limits: Limits::new(None, clock.now()),
+        limits: Limits::new(UNLIMITED, clock.now()),
         clock,
         with_deleted: false,
     };

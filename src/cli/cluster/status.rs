@@ -61,7 +61,7 @@ pub(crate) async fn run(args: StatusArgs) -> anyhow::Result<Outcome> {
         return Ok(Outcome::Done);
     }
     let ClusterView { verdict, .. } = read(&answer)?;
-    Ok(match verdict.map(|verdict| verdict.worst.unwrap_or(verdict.severity)) {
+    Ok(match verdict.map(|verdict| verdict.worst) {
         Some(Severity::Ok | Severity::Info) => Outcome::Done,
         Some(Severity::Warn) => Outcome::Code(4),
         Some(Severity::Bad) => Outcome::Code(5),

@@ -42,7 +42,7 @@ mod tests {
     fn the_sentence_comes_first_and_commands_can_be_copied() {
         let verdict = json!({
             "severity": "warn", "code": "node-down", "sentence": "All data is safe. Start b again.",
-            "why": "b is down.", "also": ["c waits to be taken in."],
+            "why": "b is down.", "also": ["c waits to be taken in."], "worst": "warn", "lost_disks": false,
             "advice": [{"label": "It is lost", "text": "Fill it anew.", "command": "starling x"}],
         });
         let verdict: VerdictView = serde_json::from_value(verdict).expect("as nodes answer");

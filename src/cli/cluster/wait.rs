@@ -219,7 +219,10 @@ mod tests {
         for (code, expected) in
             [("alarm", Some("a is replacing damaged records")), ("damaged-keys", None)]
         {
-            let verdict = json!({"severity": "warn", "code": code, "sentence": "", "why": "", "advice": [], "also": []});
+            let verdict = json!({
+                "severity": "warn", "worst": "warn", "code": code, "sentence": "", "why": "", "advice": [], "also": [],
+                "lost_disks": false,
+            });
             cluster.verdict = serde_json::from_value(verdict).expect("a verdict");
             let error = awaited(&cluster, None).err().map(|error| error.to_string());
             assert_eq!(error.as_deref(), expected);
@@ -229,7 +232,10 @@ mod tests {
     #[test]
     fn a_bad_verdict_is_shown_while_waiting() {
         let mut cluster = cluster(&[node("a", "down", true)], &json!(null));
-        let verdict = json!({"severity": "bad", "code": "", "sentence": "Start a now.", "why": "", "advice": [], "also": []});
+        let verdict = json!({
+            "severity": "bad", "worst": "bad", "code": "", "sentence": "Start a now.", "why": "", "advice": [], "also": [],
+            "lost_disks": false,
+        });
         cluster.verdict = serde_json::from_value(verdict).expect("a verdict");
         let error = awaited(&cluster, None).expect_err("it is down");
         assert_eq!(error.to_string(), "a is not up. Start a now. See `starling cluster status`");

@@ -46,7 +46,7 @@ async fn refuse_lost_disks(client: &Client) -> anyhow::Result<()> {
     let cluster: ClusterView = read(&polling::fetch(client, "/v1/cluster").await?)?;
     let Some(verdict) = cluster.verdict else { return Ok(()) };
     ensure!(
-        verdict.lost_disks != Some(true),
+        !verdict.lost_disks,
         NotYet(
             "this site has lost disks, and perhaps pulled keys; follow `starling cluster status`"
                 .into()
