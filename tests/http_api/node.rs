@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use starling_api::buckets::BucketContents;
+use starling_api::cluster::LimitsView;
 use starling_api::log::LogView;
 use starling_api::sites::SitesView;
 use starling_http::{HttpLimits, Load, Observer, Origins, listen, serve};
@@ -419,11 +420,15 @@ impl Service for Script {
             verdict: None,
             copies: None,
             bucket_copies: Vec::new(),
-            limits: None,
+            limits: LimitsView {
+                max_value_bytes: 1 << 20,
+                max_siblings: 100,
+                max_siblings_bytes: 1 << 24,
+            },
             declared_only: false,
             finished_drops: 0,
             last_backup: None,
-            time: None,
+            time: "2026-01-01T00:00:00Z".into(),
         })
     }
 

@@ -150,7 +150,7 @@ impl Topology {
             verdict: None,
             copies: None,
             bucket_copies: Vec::new(),
-            limits: Some(limits),
+            limits,
             declared_only: state.features.is_declared_only(),
             finished_drops: state.features.drops().finished(),
             history: None,
@@ -158,7 +158,7 @@ impl Topology {
                 finished: rfc3339(ms),
                 age_seconds: self.runtime.clock.wall_ms().saturating_sub(ms) / 1_000,
             }),
-            time: Some(rfc3339(self.runtime.shared_ms())),
+            time: rfc3339(self.runtime.shared_ms()),
         })
     }
 

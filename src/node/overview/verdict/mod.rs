@@ -113,7 +113,7 @@ pub fn verdict(facts: &Facts) -> VerdictView {
     // If the first finding is `Unknown`, the others are unreliable.
     let others: Vec<Finding> =
         findings.take_while(|_| first.severity != Severity::Unknown).collect();
-    let worst = others.iter().map(|finding| finding.severity).chain([first.severity]).max();
+    let worst = others.iter().map(|finding| finding.severity).fold(first.severity, Ord::max);
     let mut also: Vec<String> = others.into_iter().map(|finding| finding.beside(facts)).collect();
     if !facts.silent.is_empty() && facts.unready.is_none() {
         let silent = words::list(&facts.silent, "and");
@@ -139,7 +139,7 @@ pub fn verdict(facts: &Facts) -> VerdictView {
         why: first.why,
         advice: first.advice,
         also,
-        lost_disks: Some(first.has_lost_disks),
+        lost_disks: first.has_lost_disks,
     }
 }
 

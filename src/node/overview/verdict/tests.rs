@@ -541,7 +541,7 @@ fn a_token_that_expires_is_renewed_and_then_revoked() {
     assert_eq!(verdict(&facts).advice[0].command.as_deref(), Some(revoke));
     // Scripts must see the warning in `worst`, even if the main finding is only informational.
     let view = verdict(&Facts { change: Some(change([4])), ..facts });
-    assert_eq!((view.severity, view.worst), (Severity::Info, Some(Severity::Warn)));
+    assert_eq!((view.severity, view.worst), (Severity::Info, Severity::Warn));
 }
 
 #[test]
