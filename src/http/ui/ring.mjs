@@ -84,12 +84,6 @@ export function refusedWithout(node) {
   return hang.length;
 }
 
-/** @type {number[]} */
-  const counts = [];
-  for (const { up } of partitions) counts[up] = (counts[up] ?? 0) + 1;
-  return counts;
-}
-
 /**
  * @param {number[]} counts how many partitions have 0, 1, 2, … copies up
  * @param {number} wanted
