@@ -229,7 +229,7 @@ groups:
             or starling_alarms_total > 0
             and on (cluster, job, instance) starling_process_start_time_seconds > time() - 3600
           )
-          and starling_alarms_total{kind=~"forked-state|kept-store|keys-set-aside|lost-deletions|lost-history|members-differ|missing-file|one-dot-two-values|rolled-back-peer|sole-copy-restored"}
+          and starling_alarms_total{kind=~"forked-state|kept-store|keys-set-aside|lost-deletions|lost-history|members-differ|missing-file|one-dot-two-values|sole-copy-restored"}
         labels:
           severity: page
         annotations:
@@ -246,7 +246,7 @@ groups:
             or starling_alarms_total > 0
             and on (cluster, job, instance) starling_process_start_time_seconds > time() - 3600
           )
-          unless starling_alarms_total{kind=~"forked-state|kept-store|keys-set-aside|lost-deletions|lost-history|members-differ|missing-file|one-dot-two-values|rolled-back-peer|sole-copy-restored"}
+          unless starling_alarms_total{kind=~"forked-state|kept-store|keys-set-aside|lost-deletions|lost-history|members-differ|missing-file|one-dot-two-values|sole-copy-restored"}
         labels:
           severity: ticket
         annotations:

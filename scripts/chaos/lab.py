@@ -113,7 +113,17 @@ class Lab:
             self.node_folder(node).mkdir()
             relay.tell(self.folder, "listen", node, self.peer_port(node))
         for node in FOUNDERS:
-            self.start(node)
+            self.start(node, binary=self.old_binary)
+        self.await_founders()
+        if self.old_binary:
+            # Nodes of two releases can't form a cluster, so it is upgraded as users do.
+            for node in sorted(set(FOUNDERS) - set(OLD_NODES)):
+                self.running[node].terminate()
+                self.running[node].wait()
+                self.start(node)
+                self.await_founders()
+
+    def await_founders(self) -> None:
         until(lambda: self.ended() or all(map(self.is_ready, FOUNDERS)), 60)
         for node in self.ended() or [node for node in FOUNDERS if not self.is_ready(node)]:
             raise NotProvedError(f"node-{node} did not start. The end of its log: {self.last_words(node)}")
@@ -146,13 +156,13 @@ class Lab:
             return settings | founders_setting({f"node-{i}": peers[i] for i in FOUNDERS})
         return settings | {"join": [peers[i] for i in sorted(self.members - {node})]}
 
-    def start(self, node: int, *flags: str) -> None:
+    def start(self, node: int, *flags: str, binary: Path | None = None) -> None:
         folder, variables = self.node_folder(node), settings_from_environment()
         if self.library:
             variables |= self.disks[node].variables(self.library)
         if self.threads:
             variables[THREADS] = self.threads
-        binary = self.old_binary if self.old_binary and node in OLD_NODES else self.binary
+        binary = binary or (self.old_binary if node in OLD_NODES else None) or self.binary
         command = [*server_command(binary, folder / "starling.toml", self.settings(node)), *flags]
         self.running[node] = self.spawn(command, self.folder / f"node-{node}.log", variables)
         (folder / "pid").write_text(str(self.running[node].pid))

@@ -13,25 +13,20 @@ use crate::run::parse_hex;
 use starling_peer::http::frame::{Frame, FrameKind, HEAD_BYTES, Parsed, parse};
 use starling_peer::http::upgrade::{self, Agreed};
 use starling_peer::messages::{
-    Answer, Envelope, ExtendedMint, Gossip, KeyAnswer, ListAsk, Mint, Packed, Refusal, Reply,
-    Request, Status, UpgradeAsk, Versioned, decode_with, encode, encode_with,
+    Answer, Envelope, Gossip, KeyAsk, KeyRequest, Reply, Request, Versioned, decode_with, encode,
+    encode_with,
 };
-use starling_protocol::causality::{
-    Record, Session, Summary, decode_with_digest, encode_with_digest,
-};
+use starling_protocol::causality::{Record, Summary, decode_with_digest, encode_with_digest};
 use starling_protocol::cluster::ClusterState;
-use starling_protocol::document::{Sender, WriteKind};
 use starling_tls::files::certificates;
 use starling_tls::{Source, Subject};
-use starling_types::{
-    KeyPath, KeyRange, Lifespan, MessageVersions, Order, Release, ReplicationFactor, Serial,
-};
+use starling_types::{KeyPath, MessageVersions, Release, Serial};
 
 pub(super) static TARGETS: [Target; 8] = [
     Target {
         name: "upgrade",
         samples: || samples(&UPGRADES),
-        words: &["Starling-Versions: ", "Starling-Lane: control\r\n", "11-12", "-", "255"],
+        words: &["Starling-Versions: ", "Starling-Lane: control\r\n", "16-17", "-", "255"],
         read: read_upgrade,
     },
     Target { name: "frame", samples: frames, words: &[], read: read_frame },
@@ -54,14 +49,14 @@ pub(super) static TARGETS: [Target; 8] = [
 
 /// Upgrade requests, which open a peer connection.
 const UPGRADES: [&str; 2] = [
-    "GET /v1/peer HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: starling-peer/1\r\nStarling-Lane: data\r\nStarling-Versions: 11-12\r\n\r\n",
+    "GET /v1/peer HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: starling-peer/1\r\nStarling-Lane: data\r\nStarling-Versions: 16-17\r\n\r\n",
     "GET /v1/peer HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: starling-peer/1\r\nStarling-Lane: control\r\n\r\n",
 ];
 
 const SPOKEN: MessageVersions = Release::THIS.messages;
 
-/// Messages that nodes of release 0.1.0 sent one another.
-const SENT: &str = include_str!("../../tests/fixtures/0.1.0/messages.txt");
+/// Messages that nodes of release 0.6.0 sent one another.
+const SENT: &str = include_str!("../../tests/fixtures/0.6.0/messages.txt");
 
 /// The certificates of a certificate authority, a node and a client.
 const CERTIFICATES: &[u8] = include_bytes!("../../tests/fixtures/certificates.pem");
@@ -83,61 +78,19 @@ fn path() -> KeyPath {
     KeyPath::from_bytes(b"b\0k").expect("a key")
 }
 
-/// Sample requests from release 0.1.0, plus the kinds that were added later.
 fn requests() -> Vec<Vec<u8>> {
-    let mut all = sent("request");
-    let first: Vec<Envelope> = all.iter().map(|message| read_as(message)).collect();
-    let path = path();
-    let list = ListAsk {
-        bucket: path.bucket.clone(),
-        range: KeyRange::prefix(Bytes::from_static(b"a/")),
-        order: Order::Ascending,
-        vnodes: Vec::new(),
-        max_records: 9,
-        max_bytes: 9,
-    };
-    let later = [
-        Request::Status,
-        Request::Holdings { bucket: path.bucket.clone() },
-        Request::Turn { path, table: ReplicationFactor::default(), is_over: true },
-        Request::List(Box::new(list)),
-        Request::Upgrade(UpgradeAsk::Tell),
-    ];
-    let mints = first.iter().filter_map(|envelope| {
-        let write = envelope.request.forwarded()?.clone();
-        let mint = Mint { write, intent: None, lifespan: Lifespan::Kept, deadline_ms: 9 };
-        let document = ExtendedMint {
-            mint: mint.clone(),
-            kind: WriteKind::Edit,
-            sender: Some(Sender(7)),
-            session: Some(Session::New),
-        };
-        Some([Request::Mint(Box::new(mint)), Request::MintExtended(Box::new(document))])
-    });
-    let batch = first.iter().take(3).map(|envelope| Packed::of(&envelope.request)).collect();
-    let later = later.into_iter().chain(mints.flatten()).chain([Request::Batch(batch)]);
-    let mut later: Vec<Request> = later.collect();
-    let bundled = later.iter().filter_map(|request| Some(request.clone().bundled().ok()?.0));
-    later.extend(
-        bundled.filter(|request| matches!(request, Request::Bundle(_))).collect::<Vec<_>>(),
-    );
-    let later = later.into_iter().map(|request| newest(&Envelope { request, ..first[0].clone() }));
-    let later: Vec<Vec<u8>> = later.chain(first.iter().map(newest)).collect();
-    all.extend(later);
-    all
+    in_both_versions::<Envelope>("request")
 }
 
 fn answers() -> Vec<Vec<u8>> {
-    let mut all = sent("answer");
-    let first: Vec<Reply> = all.iter().map(|message| read_as(message)).collect();
-    let batch = first.iter().take(3).map(Packed::of).collect();
-    let bundle = vec![Ok(KeyAnswer::Digest(7)), Ok(KeyAnswer::Turn(None)), Err(Refusal::TooLate)];
-    let status = Status { alarms: vec!["forked-state".into()], ..Status::default() };
-    all.extend(
-        [Answer::Batch(batch), Answer::Bundle(bundle), Answer::Status(Box::new(status))]
-            .map(|it| newest::<Reply>(&Ok(it))),
-    );
-    all.extend(first.iter().map(newest));
+    in_both_versions::<Reply>("answer")
+}
+
+/// The messages as release 0.6.0 has sent them, and in the newest version.
+fn in_both_versions<T: Serialize + DeserializeOwned + Versioned>(kind: &str) -> Vec<Vec<u8>> {
+    let mut all = sent(kind);
+    let again: Vec<Vec<u8>> = all.iter().map(|message| newest(&read_as::<T>(message))).collect();
+    all.extend(again);
     all
 }
 
@@ -155,7 +108,7 @@ fn read_message<T: Serialize + DeserializeOwned + Versioned>(bytes: &[u8]) -> Re
 fn read_request(bytes: &[u8]) -> ParsedShape {
     let Envelope { request, .. } = read_message(bytes)?;
     let mut parts = Vec::new();
-    if let Ok((Request::Bundle(bundle), _)) = request.clone().bundled() {
+    if let Request::Bundle(bundle) = &request {
         parts.extend(bundle.requests.iter().take(4).map(|part| discriminant(&part.ask)));
     }
     Ok(shape((discriminant(&request), request.asker() as u8, parts, magnitude(bytes.len()))))
@@ -163,7 +116,9 @@ fn read_request(bytes: &[u8]) -> ParsedShape {
 
 fn read_answer(bytes: &[u8]) -> ParsedShape {
     let how = match read_message::<Reply>(bytes)? {
-        Ok(Answer::Batch(batch)) => shape(batch.iter().filter(|part| part.open().is_ok()).count()),
+        Ok(Answer::Bundle(replies)) => {
+            shape(replies.iter().flatten().take(4).map(discriminant).collect::<Vec<_>>())
+        }
         Ok(answer) => kind(answer),
         Err(refusal) => kind(refusal),
     };
@@ -210,9 +165,14 @@ fn read_frame(bytes: &[u8]) -> ParsedShape {
 /// mutated record would fail the checksum test.
 fn records() -> Vec<Vec<u8>> {
     let requests = sent("request").into_iter().map(|message| read_as::<Envelope>(&message).request);
-    let records = requests.filter_map(|request| match request {
-        Request::Merge { record, .. } | Request::Hint { record, .. } => Some(record.record),
+    let merged = |request: KeyRequest| match request.ask {
+        KeyAsk::Merge { record, .. } => Some(record.record),
         _ => None,
+    };
+    let records = requests.flat_map(|request| match request {
+        Request::Merge { record, .. } | Request::Hint { record, .. } => vec![record.record],
+        Request::Bundle(bundle) => bundle.requests.into_iter().filter_map(merged).collect(),
+        _ => Vec::new(),
     });
     records.map(|record| record[..record.len() - 8].to_vec()).collect()
 }

@@ -26,7 +26,7 @@ use starling_telemetry::parent_in;
 use starling_tls::invitation::{Claim, Invitation};
 use starling_types::{
     Bucket, BucketPattern, ClusterId, Key, KeyPath, Lifespan, MessageVersions, NodeId, Order,
-    Right, Serial, WITNESSES_SINCE, WebOrigin, Weight,
+    Right, Serial, WebOrigin, Weight,
 };
 
 pub(super) static TARGETS: [Target; 6] = [
@@ -136,7 +136,7 @@ fn read_cursor(bytes: &[u8]) -> ParsedShape {
     let foreign = text(bytes).map(|text| Cursor::open(text, of, (&key, cluster), 0));
     assert!(!matches!(foreign, Ok(Ok(_))), "an unsigned cursor was accepted");
     let cursor: Cursor = postcard::from_bytes(bytes).map_err(|_| shape("no cursor"))?;
-    let sealed = cursor.seal(of, &key, (cluster, WITNESSES_SINCE));
+    let sealed = cursor.seal(of, &key, cluster);
     let opened = Cursor::open(&sealed, of, (&key, cluster), cursor.made_ms);
     assert_eq!(opened.as_ref(), Ok(&cursor));
     Ok(shape(cursor.bound.map(|bound| magnitude(bound.len()))))

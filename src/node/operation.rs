@@ -237,9 +237,11 @@ pub enum TopologyError {
     /// The feature level can't rise yet.
     #[error("the upgrade can't be finished yet; it waits for {0}")]
     Unfinished(String),
-    /// The feature level is too low.
-    #[error("{0} only once the upgrade of the cluster is finished: see `starling cluster status`")]
-    LevelTooLow(String),
+    /// Another site is below the oldest feature level.
+    #[error(
+        "{0} is below feature level 5, so it can't share buckets with this release; finish its upgrade to 0.6.0 or later"
+    )]
+    OldSite(String),
     /// The bucket is not empty.
     #[error("{0}")]
     NotEmpty(String),
@@ -610,9 +612,6 @@ pub trait Service: Send + Sync + 'static {
 
     /// Whether the node can serve.
     fn readiness(&self) -> Readiness;
-
-    /// Whether the cluster was still being set up at this moment or later. Its feature level then rises by itself.
-    fn was_setting_up(&self, moment: Instant) -> bool;
 
     /// The epoch of the cluster state here.
     fn epoch(&self) -> Epoch;

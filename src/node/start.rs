@@ -3,6 +3,8 @@
 //! ```text
 //! open      check the data directory's owner and the settings for access, and determine this start's number
 //!   ▼
+//! wait      with a state below feature level 5: until no peer runs an older release
+//!   ▼
 //! claim     exit if another process runs on a copy of the directory
 //!   ▼
 //! count     store this start, and remove the clean-stop marker (fsynced)
@@ -25,7 +27,7 @@
 //!   ▼
 //! empty     an older copy removes the buckets that were dropped since
 //!   ▼
-//! rise      a new cluster raises its feature level to what its nodes support
+//! found     a new cluster stores its founders' admin tokens and `auth`
 //!   ▼
 //! serve ──▶ stop: refuse new work, wait for running work, save the trees, fsync, write the clean-stop marker, close
 //! ```
@@ -292,9 +294,9 @@ impl Node {
 
     async fn start_up(self: &Arc<Self>) -> Result<(), StartError> {
         self.check_settings()?;
-        self.greetings.claim_directory().await?;
-        let is_new = self.runtime.opened.state.is_none();
-        let state = match self.runtime.opened.state.clone() {
+        let stored = self.claim_directory().await?;
+        let is_new = stored.is_none();
+        let state = match stored {
             Some(state) => {
                 mentions::another_cluster(&self.runtime.settings, &state);
                 mentions::settled_by_the_cluster(&self.runtime.settings, &state);
@@ -347,6 +349,22 @@ impl Node {
         }
     }
 
+    /// Makes this process the directory's only user, and returns the directory's cluster state.
+    async fn claim_directory(&self) -> Result<Option<ClusterState>, StartError> {
+        let stored = self.runtime.opened.state.clone();
+        match stored {
+            Some(old) if old.features.is_old() => {
+                let later = self.first_state.wait_with_old_state(&old).await?;
+                self.greetings.claim_directory().await?;
+                Ok(Some(self.first_state.leave_old_release(old, later).await?))
+            }
+            stored => {
+                self.greetings.claim_directory().await?;
+                Ok(stored)
+            }
+        }
+    }
+
     /// Refuses a start that would open the node by accident, or in which no peer would serve it.
     fn check_settings(&self) -> Result<(), SettingsErrors> {
         let settings = &self.runtime.settings;
@@ -367,7 +385,7 @@ impl Node {
         self.health.start();
         self.transfer.refill.start();
         if is_new {
-            self.cluster.upgrades.begin_set_up();
+            self.access.begin_founding();
         }
         self.runtime.advance(Phase::Serving);
     }
@@ -397,7 +415,7 @@ impl Node {
         self.transfer.release.start();
         self.cluster.transitions.start();
         if is_new {
-            self.cluster.upgrades.set_up().await;
+            self.access.complete_founding().await;
         }
         self.cluster.upgrades.start();
         self.buckets.kinds.start();
@@ -416,11 +434,9 @@ impl Node {
     /// Marks the vnodes as uncompared. The directory may be a snapshot that lacks the last second before a crash
     /// (correctness, section 11, rule 5).
     fn distrust_until_compared(&self) {
-        if self.peers.starts.is_enforced() {
-            let layout = self.layout.get().expect("the layout is set before greetings begin");
-            let fetcher: Weak<Repair> = Arc::downgrade(&self.repair);
-            self.replica.uncompared.begin(&layout, fetcher);
-        }
+        let layout = self.layout.get().expect("the layout is set before greetings begin");
+        let fetcher: Weak<Repair> = Arc::downgrade(&self.repair);
+        self.replica.uncompared.begin(&layout, fetcher);
     }
 
     /// Obtains the first state of an empty directory, by forming a cluster or joining one.

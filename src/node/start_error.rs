@@ -41,16 +41,12 @@ pub enum StartError {
         /// The responding node's cluster.
         theirs: ClusterId,
     },
-    /// The data directory is older than what peers have seen.
+    /// The cluster that this node should join runs releases that are too old.
     #[error(
-        "{node} has seen this node at a later start than this data directory knows of: it was \
-         rolled back or copied. Put the right directory back, or start with --rebuild, which copies \
-         all data from the peers"
+        "can't join through {0}: its cluster is below feature level 5. Finish its upgrade to 0.6.0 first, or start this \
+         node with the cluster's release. See docs/upgrades.md"
     )]
-    RolledBack {
-        /// The peer that knows of a later start.
-        node: NodeId,
-    },
+    OldCluster(PeerAddress),
     /// The data directory is older than peers have seen. It is marked as behind, and the next start recovers it.
     #[error(
         "{node} has seen more of this node than its data directory holds: it is an older copy. The node starts again, \

@@ -1,12 +1,12 @@
-//! The messages between nodes. Each is a version byte and a body encoded with postcard. From version 12 on, tagged
-//! fields follow the body. A receiver skips the tags that it does not know.
+//! The messages between nodes. Each is a version byte and a body encoded with postcard. Tagged fields follow
+//! the body. A receiver skips the tags that it does not know.
 //!
 //! Every request names its sender, the sender's data directory and its cluster state (rule 1 of correctness, section
 //! 7). A receiver rejects an unknown version and reports its own newest version. The request then had no effect, so the
 //! sender can encode it again and retry.
 //!
-//! Version 11 is the format of release 0.1.0, byte for byte. So the types here never change, except that variants are
-//! appended to enums. [`Versioned`] gives the version that introduced each variant.
+//! Version 16 is the format of release 0.6.0, byte for byte. So the types here never change, except that variants are
+//! appended to enums. [`Versioned`] tells which messages need version 17.
 
 mod answer;
 mod asker;
@@ -22,11 +22,9 @@ mod index;
 mod kinds;
 mod list;
 mod mint;
-mod packed;
 mod refusal;
 mod starts;
 mod status;
-mod unbundled;
 mod upgrade;
 
 use bytes::Bytes;
@@ -55,7 +53,7 @@ pub use census::{BucketCensus, BucketCount};
 pub use changes::{ChangesAnswer, ChangesAsk};
 pub use encoding::{
     Aside, Unsayable, Versioned, decode, decode_reply, decode_request, decode_with, encode,
-    encode_reply, encode_request, encode_with, pack_requests, unpack_reply,
+    encode_reply, encode_request, encode_with,
 };
 pub use exact::{
     CopyCursor, ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, ExactTrouble, HeldRows,
@@ -66,14 +64,12 @@ pub use holdings::Holdings;
 pub use index::{BuildReport, IndexAnswer, IndexAsk, IndexPageEnd, IndexRange};
 pub use list::ListAsk;
 pub use mint::{ExtendedMint, Mint, Minted, ProbedHeads};
-pub use packed::Packed;
 pub use refusal::Refusal;
 pub use starts::{
     Greeting, GreetingAnswer, LastDeletion, Mark, Newcomer, Opinion, PurgeNumbers, StartReport,
     VnodeDetails, lacks_unnoticed,
 };
 pub use status::{Comparison, KeptHints, Requests, StartStage, Status, StopStage, Task, VnodeSet};
-pub use unbundled::BundleForm;
 pub use upgrade::{Abilities, UpgradeAsk};
 
 /// A request with the fields common to all requests.
@@ -117,15 +113,20 @@ pub struct EnvelopeRef<'a> {
     pub request: &'a Request,
 }
 
+/// The content of a variant that no node sends. Postcard numbers variants by position, so the variant keeps its place
+/// while version 16 is spoken. It has no value, so decoding it fails.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Retired {}
+
 /// A request from one node to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
-    /// Reads a key's record, or a part of it.
-    Read {
+    /// Reads the hints that the receiver keeps for a key, as a record or a part of it.
+    ReadHints {
         path: KeyPath,
         table: ReplicationFactor,
         part: Part,
-        /// Whether to read the hints that the node keeps for this key, not its own replica.
+        /// Always true. Kept because the fields of a message never change.
         hinted: bool,
     },
     /// Merges a record into the receiver's replica.
@@ -143,10 +144,11 @@ pub enum Request {
         path: KeyPath,
         record: Carried,
     },
-    /// Asks the receiver to coordinate a write, because the sender is not a replica of the key.
-    Write(Box<ForwardedWrite>),
+    Retired3(Retired),
     /// Describes the receiver's copy of a key, for diagnostics.
-    Inspect { path: KeyPath },
+    Inspect {
+        path: KeyPath,
+    },
     /// Reads a page of a vnode's records, for a replica that may lack some.
     Page {
         vnode: VnodeId,
@@ -177,7 +179,10 @@ pub enum Request {
         after: Option<KeyPath>,
     },
     /// Reads the given records of a vnode, as many as fit into a response.
-    Fetch { vnode: VnodeId, paths: Vec<KeyPath> },
+    Fetch {
+        vnode: VnodeId,
+        paths: Vec<KeyPath>,
+    },
     /// Asks which of the given records are missing or different in the receiver's vnode.
     Lacks {
         vnode: VnodeId,
@@ -188,10 +193,16 @@ pub enum Request {
     /// exchange.
     SameRoots(Vec<(VnodeId, u64)>),
     /// Reads a key's record, even if the receiver's vnode is incomplete. Sent by a replica whose own copy is damaged.
-    Take { path: KeyPath, table: ReplicationFactor },
+    Take {
+        path: KeyPath,
+        table: ReplicationFactor,
+    },
     /// Tells the receiver to adopt the sender's purge number for a vnode. The sender rejects records that the receiver
     /// has read under a lower number, and can fetch them again afterwards.
-    Adopt { vnode: VnodeId, purge: PurgeNumber },
+    Adopt {
+        vnode: VnodeId,
+        purge: PurgeNumber,
+    },
     /// Asks which shared vnodes differ. Carries their roots, 8 bytes each, ordered by table and partition.
     Roots(Bytes),
     /// Asks which hash tree branches of these vnodes differ from the sender's.
@@ -203,9 +214,15 @@ pub enum Request {
     /// Merges records into several of the receiver's vnodes.
     Deliver(Vec<(VnodeId, Vec<(KeyPath, Carried)>)>),
     /// Merges records into one of the receiver's vnodes.
-    Push { vnode: VnodeId, records: Vec<(KeyPath, Carried)> },
+    Push {
+        vnode: VnodeId,
+        records: Vec<(KeyPath, Carried)>,
+    },
     /// One step of purging.
-    Purge { vnode: VnodeId, order: PurgeOrder },
+    Purge {
+        vnode: VnodeId,
+        order: PurgeOrder,
+    },
     /// Accepts the loss of keys that have no intact copy, and ends their quarantine.
     AcceptLoss,
     /// Asks for the receiver's cluster state.
@@ -226,83 +243,71 @@ pub enum Request {
     Recover(Box<Recovery>),
     /// The sender's offer to form a new cluster. The receiver responds with its own offer.
     Found(Box<Offer>),
-    /// Announces the sender's current boot. Sent after startup, and on first contact with a peer.
+    /// Asks which process responds at an address.
     Hello(Hello),
     /// Tells the receiver to persist a decided state now, so that adopting it later is instant.
     Keep(Box<ClusterState>),
-    /// Prepares to raise the cluster's feature level. Since version 12.
+    /// Prepares to raise the cluster's feature level.
     Upgrade(UpgradeAsk),
-    /// Asks the receiver to mint a write, or to forward it to a replica that comes earlier in the key's replica order.
-    /// Since version 12.
-    Mint(Box<Mint>),
-    /// The requests of one batch for the receiver: reads of heads and digests, merges, and forwarded writes. Since
-    /// version 12.
-    Batch(Vec<Packed<Self>>),
-    /// Lists a bucket's records. Since version 12.
+    Retired33(Retired),
+    Retired34(Retired),
+    /// Lists a bucket's records.
     List(Box<ListAsk>),
-    /// Asks whether the receiver still stores data of a bucket. Since version 12.
-    Holdings { bucket: Bucket },
-    /// Acquires or releases the turn for a write without a context. The client's request id identifies the write. Since
-    /// version 12.
-    Turn {
-        path: KeyPath,
-        table: ReplicationFactor,
-        /// If true, releases the turn without a write. Otherwise requests the turn and the key's heads.
-        is_over: bool,
+    /// Asks whether the receiver still stores data of a bucket.
+    Holdings {
+        bucket: Bucket,
     },
-    /// Asks for the receiver's status, for display. Since version 12.
+    Retired37(Retired),
+    /// Asks for the receiver's status, for display.
     Status,
-    /// Takes the place of [`Request::Hello`]. Since version 13.
+    /// Announces the sender's current boot. Sent after startup, and on first contact with a peer.
     Greet(Box<Greeting>),
-    /// Asks for the purge numbers of the receiver's vnodes. Since version 13.
+    /// Asks for the purge numbers of the receiver's vnodes.
     PurgeNumbers,
-    /// The sender, at this address, looks for nodes to form a cluster with. Since version 13.
+    /// The sender, at this address, looks for nodes to form a cluster with.
     Survey(PeerAddress),
-    /// Reads or waits for the changes of a bucket or a key. Since version 13.
+    /// Reads or waits for the changes of a bucket or a key.
     Changes(Box<ChangesAsk>),
-    /// Counts each bucket's keys in these vnodes. Since version 13.
-    Census(Vec<VnodeId>),
-    /// A request about an exact bucket. Since version 13.
+    Retired43(Retired),
+    /// A request about an exact bucket.
     Exact(Box<ExactRequest>),
-    /// Asks whether the receiver's disk still has all writes up to the given boot and disk position. Since version 14.
+    /// Asks whether the receiver's disk still has all writes up to the given boot and disk position.
     Witness(Witness),
-    /// Asks whether the receiver has removed the bucket that is being dropped. Since version 14.
+    /// Asks whether the receiver has removed the bucket that is being dropped.
     Dropped,
-    /// Takes the place of [`Request::Mint`] in a document bucket, or with a session. Since version 14.
-    MintExtended(Box<ExtendedMint>),
-    /// A request about indexes. Since version 14.
+    Retired47(Retired),
+    /// A request about indexes.
     Index(Box<IndexAsk>),
-    /// Asks for the sizes of these buckets in these vnodes. Since version 14.
+    /// Asks for the sizes of these buckets in these vnodes.
     Sizes(Vec<Bucket>, Vec<VnodeId>),
-    /// Asks for the progress of the pulls from other sites. Since version 14.
+    /// Asks for the progress of the pulls from other sites.
     PullNotes,
-    /// Takes the place of [`Request::PullNotes`], and also asks for the notes of the links. Since version 15.
+    /// Like [`Request::PullNotes`], and also asks for the notes of the links.
     AllNotes,
-    /// Takes the place of [`Request::Batch`], and of the single requests that a batch can hold. Since version 15.
+    /// Reads, merges and forwarded writes of keys.
     Bundle(Bundle),
-    /// Takes the place of [`Request::Vote`] with [`Ask::Accept`]. Since version 15.
+    /// Takes the place of [`Request::Vote`] with [`Ask::Accept`].
     AcceptDelta(Box<(Ballot, StateDelta)>),
     /// Takes the place of [`Request::Keep`]. Refused as [`Refusal::Unlearnt`] if the receiver lacks the delta's base.
-    /// Since version 15.
     KeepDelta(Box<StateDelta>),
-    /// Takes the place of [`Request::Learn`] in the same way. Since version 15.
+    /// Takes the place of [`Request::Learn`] in the same way.
     LearnDelta(Box<StateDelta>),
-    /// Takes the place of [`Request::State`] for a sender that has this state. Since version 15.
+    /// Takes the place of [`Request::State`] for a sender that has this state.
     StateAfter(Box<StateStamp>),
-    /// Takes the place of [`Request::Join`] for a sender that has this state. Since version 15.
+    /// Takes the place of [`Request::Join`] for a sender that has this state.
     Announce(Box<(Candidate, StateStamp)>),
-    /// Asks for the nodes that have told the receiver that they want to join. Since version 15.
+    /// Asks for the nodes that have told the receiver that they want to join.
     Candidates,
-    /// Like [`Request::Found`], and also asks for the other founders' offers. Since version 15.
+    /// Like [`Request::Found`], and also asks for the other founders' offers.
     FoundWithAll(Box<Offer>),
-    /// Asks which buckets without properties have records, from this key of the receiver's store on. Since version 15.
+    /// Asks which buckets without properties have records, from this key of the receiver's store on.
     UsedNames(Bytes),
-    /// Asks which parts of these parts of leaves differ from the sender's, within a range of encoded paths. Since version 15.
+    /// Asks which parts of these parts of leaves differ from the sender's, within a range of encoded paths.
     Parts(Vec<(VnodeId, LeafPart, Bytes)>, KeyRange),
     /// Like [`Request::Keys`], within a range of encoded paths. If parts of a leaf are named, the leaf's other keys are left
-    /// out. Since version 15.
+    /// out.
     KeysOfParts(Vec<(KeysOfVnode, Vec<LeafPart>)>, KeyRange),
-    /// Like [`Request::Digests`] within one table, but leaves out the leaves that the sender has too. Since version 15.
+    /// Like [`Request::Digests`] within one table, but leaves out the leaves that the sender has too.
     DigestsOfOtherLeaves {
         vnode: VnodeId,
         /// Resume after this key.
@@ -310,7 +315,7 @@ pub enum Request {
         /// The sender's leaves that have keys.
         leaves: Vec<(LeafIndex, u64)>,
     },
-    /// Like [`Request::Page`] for the repair of a vnode, but leaves out the records that the sender has too. Since version 15.
+    /// Like [`Request::Page`] for the repair of a vnode, but leaves out the records that the sender has too.
     PageOfOtherRecords {
         vnode: VnodeId,
         /// Resume after this key.
@@ -321,29 +326,16 @@ pub enum Request {
         /// The hashes of the sender's records in that range, 8 bytes each.
         known: Bytes,
     },
-    /// A request about the health of the sender or the receiver. Since version 16.
+    /// A request about the health of the sender or the receiver.
     Health(HealthAsk),
-    /// Takes the place of [`Request::Census`], and also counts expired bytes. Since version 16.
-    CensusWithExpired(Vec<VnodeId>),
+    /// Counts each bucket's keys and expired bytes in these vnodes.
+    Census(Vec<VnodeId>),
 }
 
 impl Request {
     /// Whether the request may have a forwarded write, which must not be sent twice.
     pub fn may_forward(&self) -> bool {
-        match self {
-            Self::Bundle(bundle) => bundle.forwarded().next().is_some(),
-            other => other.forwarded().is_some() || matches!(other, Self::Batch(_)),
-        }
-    }
-
-    /// The forwarded client write in a single request, if any.
-    pub fn forwarded(&self) -> Option<&ForwardedWrite> {
-        match self {
-            Self::Write(write) => Some(write),
-            Self::Mint(mint) => Some(&mint.write),
-            Self::MintExtended(extended) => Some(&extended.mint.write),
-            _ => None,
-        }
+        matches!(self, Self::Bundle(bundle) if bundle.forwarded().next().is_some())
     }
 }
 
@@ -421,17 +413,16 @@ pub enum PurgeOrder {
     /// Delete these husks, if they are unchanged. Sent once all replicas have adopted this purge number and confirmed
     /// the husks.
     Delete(PurgeNumber, Vec<PurgeKey>),
-    /// Confirm that each key's record has one of the two digests given for it. Used for another site's purge. Since
-    /// version 14.
+    /// Confirm that each key's record has one of the two digests given for it. Used for another site's purge.
     Holds(Vec<(KeyPath, [u64; 2])>),
     /// Confirm that the values of each record expired long enough ago, and that the replica has no other write of the
-    /// key. Since version 16.
+    /// key.
     ConfirmExpired {
         keys: Vec<ExpiredKey>,
         /// The sender's disk runs full, so the short grace period applies where it may.
         is_urgent: bool,
     },
-    /// Free the expired values of these records, if they are unchanged. Since version 16.
+    /// Free the expired values of these records, if they are unchanged.
     FreeExpired(Vec<PurgeKey>),
 }
 
@@ -525,8 +516,7 @@ impl Page {
 pub struct HelloAnswer {
     /// The sender's previous boot, as last seen by the receiver.
     pub known: Option<PastBoot>,
-    /// The receiver has seen a boot that the sender's data directory has no record of. So the directory was rolled back
-    /// or copied.
+    /// Always false. Kept because the fields of a message never change.
     pub is_rolled_back: bool,
     /// The receiver's own greeting.
     pub hello: Hello,

@@ -190,10 +190,7 @@ pub enum NotSentReason {
     #[error("the connection speaks version {0} of the peer protocol")]
     OtherVersion(u8),
     /// The peer is reachable, but shares no protocol version with this node.
-    #[error(
-        "the two releases are too far apart to work together; upgrade the older node by the releases \
-         in between"
-    )]
+    #[error("the two releases are too far apart to work together; see docs/upgrades.md")]
     NoCommonVersion,
     /// The peer is reachable, but has not proved its credentials.
     #[error(

@@ -290,14 +290,10 @@ pub enum OperationError {
          its guarantees and begin again with `new`"
     )]
     SessionAhead(Reached),
-    /// Not all nodes support the requested feature. Nothing was sent.
+    /// This node's memory budget for requests is exhausted. Nothing was written.
     ///
     /// This variant and the following ones are never serialized. Keep them last, because variants are encoded by their
     /// index.
-    #[error("{0} only once the upgrade of the cluster is finished: see `starling cluster status`")]
-    #[serde(skip)]
-    LevelTooLow(String),
-    /// This node's memory budget for requests is exhausted. Nothing was written. Never sent to another node.
     #[error(
         "this node's memory budget for requests is used up (max_in_flight_bytes); retry after a \
          pause, or through another node"

@@ -12,7 +12,7 @@ use super::database::Database;
 use super::inventory::synced::{SYNCED_FILE, ensure_file};
 use super::options::unused;
 use starling_storage::{CommitError, EngineError, Space};
-use starling_types::{FILE_NOTICES_SINCE, FeatureLevel, Release};
+use starling_types::{FeatureLevel, Release};
 
 fn name(level: FeatureLevel) -> Option<String> {
     level.release_needed().map(|release| format!("needs starling {release}"))
@@ -52,12 +52,15 @@ pub(super) fn highest(database: &Database) -> FeatureLevel {
     Release::claimed().level.up_to().filter(is_marked).max().unwrap_or_default()
 }
 
+/// A store with this marker has the file `SYNCED`. A store without the marker has not lost that file.
+pub(crate) const SYNC_NOTES_SINCE: FeatureLevel = FeatureLevel::new(5);
+
 /// Locks out releases that do not support this level, and then creates the level's spaces.
 pub(super) async fn put(store: &RocksStore, level: FeatureLevel) -> Result<(), CommitError> {
     let shared = store.inner.shared.clone();
     let made = store.inner.read(move |database| {
         let (db, _creating) = (database.db(), database.creating().lock());
-        if level >= FILE_NOTICES_SINCE
+        if level >= SYNC_NOTES_SINCE
             && let Err(error) = ensure_file(database.folder().held(), SYNCED_FILE)
         {
             return Ok(Err(EngineError::new(&error)));

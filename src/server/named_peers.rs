@@ -114,7 +114,7 @@ impl<'a> NamedPeers<'a> {
                 Ok(bytes) => {
                     return Some(decode_reply(&bytes, Release::claimed().messages).ok()?.0);
                 }
-                // The first call to an older release only finds out which version to speak.
+                // The first call to the previous release only finds out which version to speak.
                 Err(_) if self.transport.version(peer) != version => {}
                 Err(_) => return None,
             }

@@ -54,14 +54,12 @@ struct Memory {
 /// The result of an operation.
 enum ClientAnswer {
     Read(Box<Result<GetAnswer, OperationError>>),
-    /// The flag says whether the node supports `Idempotency-Key`.
-    Wrote(Box<Result<WriteAnswer, OperationError>>, bool),
+    Wrote(Box<Result<WriteAnswer, OperationError>>),
     Listed(Box<Result<ListAnswer, ListError>>),
-    /// The results of a batch. `knows_names` says whether the node supports `Idempotency-Key`.
+    /// The results of a batch.
     Done {
         read: Vec<Result<GetAnswer, OperationError>>,
         wrote: Vec<Result<WriteAnswer, OperationError>>,
-        knows_names: bool,
     },
 }
 
@@ -304,10 +302,7 @@ impl Client {
         let number = self.world.history.begin(self.number, step.key, request);
         let write = ToWrite { path, sending: sending.clone(), terms: self.terms(step, number) };
         let answer = self.send(step, number, move |node| {
-            Box::pin(async move {
-                let knows_names = node.cluster().is_ok_and(|cluster| cluster.feature_level > 0);
-                ClientAnswer::Wrote(Box::new(write.run(&node).await), knows_names)
-            })
+            Box::pin(async move { ClientAnswer::Wrote(Box::new(write.run(&node).await)) })
         });
         let answer = match answer.await {
             Ok(answer) => answer,
@@ -317,10 +312,8 @@ impl Client {
                 return (is_lost && sending.name.is_some()).then(|| sending.again());
             }
         };
-        let ClientAnswer::Wrote(answer, knows_names) = answer else {
-            unreachable!("expected a write response")
-        };
-        let (outcome, retry) = self.take_answer(step, sending, *answer, knows_names);
+        let ClientAnswer::Wrote(answer) = answer else { unreachable!("expected a write response") };
+        let (outcome, retry) = self.take_answer(step, sending, *answer);
         self.end(number, step, outcome);
         retry
     }
@@ -331,11 +324,10 @@ impl Client {
         step: &Step,
         sending: Sending,
         answer: Result<WriteAnswer, OperationError>,
-        knows_names: bool,
     ) -> (ClientOutcome, Option<Sending>) {
         match answer {
             Ok(answer) => {
-                let is_named = knows_names && sending.name.is_some();
+                let is_named = sending.name.is_some();
                 let written = self.take_written(step, &sending, answer, is_named);
                 // Sometimes retry a successful write, as if the response had been lost.
                 let is_repeated = is_named && self.random.random_ratio(1, 3);

@@ -12,7 +12,7 @@ const SPOKEN: MessageVersions = Release::THIS.messages;
 pub fn message(from: &PeerAddress, to: &PeerAddress, bytes: &[u8]) -> String {
     let (from, to) = (node(from), node(to));
     let what = if let Ok(envelope) = decode::<Envelope>(bytes, SPOKEN) {
-        envelope.request.bundled().map_or_else(|it| it.to_string(), |it| request(&it.0))
+        request(&envelope.request)
     } else if decode::<Gossip>(bytes, SPOKEN).is_ok() {
         "gossip".into()
     } else {

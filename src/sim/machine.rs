@@ -213,15 +213,15 @@ impl Machine {
         }
     }
 
-    /// Sets the time of the machine's upgrade. A process that starts before `ms` runs release 0.1.0, and a later one
-    /// runs the current release.
+    /// Sets the time of the machine's upgrade. A process that starts before `ms` runs the previous release, and a
+    /// later one runs the current release.
     pub fn upgraded_at(self, ms: u64) -> Self {
         Self { upgraded_at: Duration::from_millis(ms), ..self }
     }
 
     /// The release that the machine would start now.
     fn release(&self) -> Release {
-        if self.clock.steady() < self.upgraded_at { Release::FIRST } else { Release::THIS }
+        if self.clock.steady() < self.upgraded_at { Release::PREVIOUS } else { Release::THIS }
     }
 
     /// Creates another machine with a copy of the synced data on this disk. Returns `None` if this machine is off.

@@ -14,7 +14,6 @@ use starling_config::Settings;
 use starling_node::{Phase, StartError};
 use starling_peer::PeerAddress;
 use starling_storage::{MemoryStore, Space};
-use starling_types::STARTS_SINCE;
 
 /// The time limit for a resumed process to stop serving after it was replaced. Its replacement runs the same node on a
 /// copy of the disk.
@@ -214,11 +213,8 @@ impl Making<'_> {
     }
 
     async fn move_to(&self, moves: &[(usize, PeerAddress)]) {
-        // Nodes can't move while the cluster forms, or below the feature level `STARTS_SINCE`.
-        let observer = &self.world.observer;
-        let may_move =
-            observer.latest_state().is_some_and(|state| state.features.level() >= STARTS_SINCE);
-        if !may_move || observer.formed() < self.world.scenario.nodes {
+        // Nodes can't move while the cluster forms.
+        if self.world.observer.formed() < self.world.scenario.nodes {
             return;
         }
         for (node, _) in moves {

@@ -56,8 +56,8 @@ pub struct Scenario {
     pub weather: Weather,
     /// Each node's wall clock offset in ms, and its drift in parts per million.
     pub clocks: Vec<(i64, i64)>,
-    /// Each machine's upgrade time, in ms. A node that starts before this time runs release 0.1.0; afterwards it runs
-    /// the current release.
+    /// Each machine's upgrade time, in ms. A node that starts before this time runs the previous release; afterwards
+    /// it runs the current one.
     pub upgraded_at_ms: Vec<u64>,
     /// The keys that clients use.
     pub keys: Vec<KeyPlan>,

@@ -182,11 +182,6 @@ impl World {
                 }
                 // The real server restarts the node within its process.
                 error if error.starts_again() => {}
-                // Rebuild the node, as operators do when a data directory is lost or was replaced.
-                StartError::RolledBack { .. } => {
-                    machine.rebuild_at_next_start();
-                    sleep(Duration::from_secs(1)).await;
-                }
                 StartError::Duplicate(_) => {
                     self.observer.miscounted(format!("{}: {error}", machine.name));
                     sleep(Duration::from_secs(1)).await;

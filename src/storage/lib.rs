@@ -33,7 +33,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use starling_types::{FeatureLevel, INDEXES_SINCE, Order, VALUE_FILES_SINCE};
+use starling_types::{FeatureLevel, Order};
 
 pub use batch::{Batch, BatchEntry};
 pub use cursor::StoreCursor;
@@ -116,8 +116,8 @@ impl Space {
     pub const fn since(self) -> FeatureLevel {
         match self {
             Self::Changes | Self::Exact | Self::Log => FeatureLevel::new(2),
-            Self::Index => INDEXES_SINCE,
-            Self::Values => VALUE_FILES_SINCE,
+            Self::Index => FeatureLevel::new(3),
+            Self::Values => FeatureLevel::new(4),
             _ => FeatureLevel::new(0),
         }
     }

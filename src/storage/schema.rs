@@ -139,8 +139,6 @@ pub enum MetaKey {
     Fence(VnodeId),
     /// The alarms that last until an operator acknowledges them. From feature level 4 on.
     Alarms,
-    /// The sites that have confirmed feature level 5. From that level on.
-    RankReaders,
     /// The bytes of replaced values that the store has yet to free. From feature level 5 on.
     Garbage,
 }
@@ -182,7 +180,6 @@ impl MetaKey {
             Self::LastAccepted => Bytes::from_static(b"last-accepted"),
             Self::Fence(vnode) => [FENCE_PREFIX, &vnode_key(*vnode)].concat().into(),
             Self::Alarms => Bytes::from_static(b"alarms"),
-            Self::RankReaders => Bytes::from_static(b"rank-readers"),
             Self::Garbage => Bytes::from_static(b"garbage"),
             Self::Seat(group) => [SEAT_PREFIX, &group.get().to_be_bytes()].concat().into(),
         }
@@ -215,7 +212,6 @@ impl MetaKey {
             b"copied-in" => Some(Self::CopiedIn),
             b"last-accepted" => Some(Self::LastAccepted),
             b"alarms" => Some(Self::Alarms),
-            b"rank-readers" => Some(Self::RankReaders),
             b"garbage" => Some(Self::Garbage),
             _ if bytes.starts_with(FENCE_PREFIX) => {
                 parse_vnode_key(&bytes[FENCE_PREFIX.len()..]).map(Self::Fence)
@@ -584,7 +580,6 @@ mod tests {
             MetaKey::Renewal,
             MetaKey::Drop,
             MetaKey::PullNotes,
-            MetaKey::RankReaders,
             MetaKey::Garbage,
             MetaKey::UnreportedLoss,
             MetaKey::StateDelta,

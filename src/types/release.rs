@@ -3,6 +3,8 @@
 //! Nodes of two releases can work together. Each connection uses the newest protocol version that both support. The
 //! cluster's [`FeatureLevel`] determines which data may be stored or forwarded. It rises once all nodes support the new
 //! level, and never falls.
+//!
+//! A release works beside the release before it, and no older one. So only the newest level has constants here.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,155 +17,6 @@ use serde::{Deserialize, Serialize};
 )]
 #[serde(transparent)]
 pub struct FeatureLevel(u8);
-
-/// From this level on, values can expire.
-pub const EXPIRY_SINCE: FeatureLevel = FeatureLevel(1);
-
-/// From this level on, the cluster has access control.
-pub const ACCESS_SINCE: FeatureLevel = FeatureLevel(1);
-
-/// From this level on, clients can wait for changes.
-pub const CHANGES_SINCE: FeatureLevel = FeatureLevel(2);
-
-/// From this level on, nodes track the boots, disk positions and addresses of their peers.
-pub const STARTS_SINCE: FeatureLevel = FeatureLevel(2);
-
-/// From this level on, two tokens can share a name.
-pub const RENEWAL_SINCE: FeatureLevel = FeatureLevel(2);
-
-/// From this level on, a bucket can be exact.
-pub const EXACT_SINCE: FeatureLevel = FeatureLevel(2);
-
-/// From this level on, nodes count the keys of buckets for one another.
-pub const CENSUS_SINCE: FeatureLevel = FeatureLevel(2);
-
-/// From this level on, each leader of an exact bucket begins an *era*, with its own salt for ETags. Exact buckets also
-/// count the copies that have stored a write, and store operators' decisions.
-pub const ERAS_SINCE: FeatureLevel = FeatureLevel(3);
-
-/// From this level on, a list cursor identifies its cluster, and a change feed position identifies the history of each
-/// disk. So nodes can detect cursors and positions that a restore has made invalid.
-pub const WITNESSES_SINCE: FeatureLevel = FeatureLevel(3);
-
-/// From this level on, a version records whether it may have replaced an earlier attempt of the same write.
-pub const ATTEMPTS_SINCE: FeatureLevel = FeatureLevel(3);
-
-/// From this level on, buckets can be dropped and declared, and the cluster records its last backup.
-pub const DROPS_SINCE: FeatureLevel = FeatureLevel(3);
-
-/// From this level on, values can be edited, and buckets can hold documents.
-pub const DOCUMENTS_SINCE: FeatureLevel = FeatureLevel(3);
-
-/// From this level on, buckets can have indexes.
-pub const INDEXES_SINCE: FeatureLevel = FeatureLevel(3);
-
-/// From this level on, requests can have a session or `max_staleness`.
-pub const SESSIONS_SINCE: FeatureLevel = FeatureLevel(3);
-
-/// From this level on, tokens and buckets can have limits, and tokens can be isolated or have a prefix.
-pub const LIMITS_SINCE: FeatureLevel = FeatureLevel(3);
-
-/// From this level on, clusters can share buckets.
-pub const SITES_SINCE: FeatureLevel = FeatureLevel(3);
-
-/// From this level on, a new index tells integers of any length apart.
-pub const LONG_INTEGERS_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, edits and documents may have a byte order mark, or half of a surrogate pair.
-pub const LENIENT_JSON_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, an exact bucket counts the whole size of its receipts, also for each token prefix.
-pub const ACCOUNTS_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, a site records its rollbacks and unused shared buckets, and nodes pass on what other sites report.
-pub const SITE_HISTORY_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, a change list records its latest expiry mark.
-pub const LATEST_MARK_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, a restored or imported value keeps the date of its original write.
-pub const WRITTEN_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, simultaneous requests share their messages to replicas.
-pub const BUNDLES_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, a store keeps large records in value files.
-pub const VALUE_FILES_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, nodes send and store the difference between two cluster states, not the whole state.
-pub const DELTAS_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, a running transition can go on without nodes that are declared dead.
-pub const LOST_SOURCES_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, a bucket's `group_by`, `exact` and `documents` can change during a transition.
-pub const KINDS_IN_TRANSITIONS_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, a new bucket can be set up while nodes are down.
-pub const UNASKED_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, a node stores the state of a vnode once for all its change lists, and its reports leave out
-/// buckets that need no attention.
-pub const MANY_BUCKETS_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, a node that wants to join announces itself to a few nodes, which the others ask.
-pub const FIRST_VOTERS_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, a node saves its hash trees, drops large buckets by ranges, and stores how far it has copied a
-/// vnode. Replicas narrow their comparisons down to the leaves and parts that differ.
-pub const LARGE_NODES_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, every member of an exact bucket reads a page of changes from one snapshot.
-pub const PAGE_REVISIONS_SINCE: FeatureLevel = FeatureLevel(4);
-
-/// From this level on, a node's status names its missing files, and its store notes how far its logs are durable.
-pub const FILE_NOTICES_SINCE: FeatureLevel = FeatureLevel(5);
-
-/// From this level on, a write can yield to concurrent ones.
-pub const YIELDING_SINCE: FeatureLevel = FeatureLevel(5);
-
-/// From this level on, a node that is much slower than the others steps aside.
-pub const HEALTH_SINCE: FeatureLevel = FeatureLevel(5);
-
-/// From this level on, the request for a turn shows whether its write goes alone.
-pub const LONE_TURNS_SINCE: FeatureLevel = FeatureLevel(5);
-
-/// From this level on, a forwarded write carries the heads that its probe has read.
-pub const FEWER_TRIPS_SINCE: FeatureLevel = FeatureLevel(5);
-
-/// From this level on, the minter does a touch of an ordinary key in one step, and with `lww` a touch ranks
-/// like the write that chose its value.
-pub const TOUCHES_SINCE: FeatureLevel = FeatureLevel(5);
-
-/// From this level on, the minter can increment numbers in a value of an `lww` bucket.
-pub const INCREMENTS_SINCE: FeatureLevel = FeatureLevel(5);
-
-/// From this level on, the pointer to a value file has the outline of its record.
-pub const OUTLINES_SINCE: FeatureLevel = FeatureLevel(5);
-
-/// From this level on, an expired value gives up its bytes before its key is purged, and nodes count such bytes.
-pub const FREEING_SINCE: FeatureLevel = FeatureLevel(5);
-
-/// From this level on, a follower joins the small files of a history into packs.
-pub const PACKS_SINCE: FeatureLevel = FeatureLevel(5);
-
-/// From this level on, the cluster knows which buckets have a history, and how old it is.
-pub const HISTORY_AGES_SINCE: FeatureLevel = FeatureLevel(5);
-
-/// From this level on, a node's status tells whether the node is about to stop.
-pub const STOP_STAGES_SINCE: FeatureLevel = FeatureLevel(5);
-
-/// From this level on, nodes tell each other their clocks, and a majority outvotes a wrong one.
-pub const CLOCK_VOTES_SINCE: FeatureLevel = FeatureLevel(5);
-
-/// From this level on, an index can be limited to a key prefix.
-pub const INDEX_PREFIXES_SINCE: FeatureLevel = FeatureLevel(5);
-
-/// From this level on, an edit can have `expect`, and an exact bucket names the field of a condition in its response.
-pub const FIELD_CONDITIONS_SINCE: FeatureLevel = FeatureLevel(5);
-
-/// From this level on, the leader of an exact bucket counts the matches of a query without reading their values.
-pub const LEADER_COUNTS_SINCE: FeatureLevel = FeatureLevel(5);
 
 /// From this level on, the cluster state has the members' `auth`, and whether peers have to prove their credentials.
 pub const GUARD_SINCE: FeatureLevel = FeatureLevel(6);
@@ -182,6 +35,8 @@ pub const STRICT_BOUNDS_SINCE: FeatureLevel = FeatureLevel(6);
 pub const SHARED_SETTINGS_SINCE: FeatureLevel = FeatureLevel(6);
 
 impl FeatureLevel {
+    /// The lowest level at which this release works. A cluster that has stored a lower one follows the rules of this
+    /// level (correctness, section 23).
     pub const OLDEST: Self = Self(5);
 
     /// The oldest release that supports each level.
@@ -218,8 +73,8 @@ impl fmt::Display for FeatureLevel {
     }
 }
 
-/// The only protocol version that release 0.1.0 supports.
-pub const FIRST_MESSAGE_VERSION: u8 = 11;
+/// The protocol version of feature level 0.
+const FIRST_MESSAGE_VERSION: u8 = 11;
 
 /// The versions of the peer protocol that a node speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -230,12 +85,20 @@ pub struct MessageVersions {
 
 /// The text is not a valid [`MessageVersions`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected a range of versions such as 11-12")]
+#[error("expected a range of versions such as 16-17")]
 pub struct MessageVersionsError;
 
 impl MessageVersions {
-    /// Only the version of release 0.1.0.
-    pub const FIRST: Self = Self { oldest: FIRST_MESSAGE_VERSION, newest: FIRST_MESSAGE_VERSION };
+    /// Leaves out the versions that can't encode all messages of a feature level, except the newest.
+    #[must_use]
+    pub fn at(self, level: FeatureLevel) -> Self {
+        let oldest = level.message_version().clamp(self.oldest, self.newest);
+        Self { oldest, ..self }
+    }
+
+    pub const fn oldest(self) -> u8 {
+        self.oldest
+    }
 
     pub const fn newest(self) -> u8 {
         self.newest
@@ -288,23 +151,8 @@ impl Release {
     #[cfg(feature = "sim")]
     const NEXT: Self = Self::with_level("0.8.0", 7);
 
-    /// Release 0.1.0, for simulated nodes.
-    pub const FIRST: Self = Self::with_level("0.1.0", 0);
-
-    /// Release 0.2.0, for simulated nodes.
-    pub const SECOND: Self = Self::with_level("0.2.0", 1);
-
-    /// Release 0.3.0, for simulated nodes.
-    pub const THIRD: Self = Self::with_level("0.3.0", 2);
-
-    /// Release 0.4.0, for simulated nodes.
-    pub const FOURTH: Self = Self::with_level("0.4.0", 3);
-
-    /// Release 0.5.0, for simulated nodes.
-    pub const FIFTH: Self = Self::with_level("0.5.0", 4);
-
-    /// Release 0.6.0, for simulated nodes.
-    pub const SIXTH: Self = Self::with_level("0.6.0", 5);
+    /// The release before this one, for simulated nodes.
+    pub const PREVIOUS: Self = Self::with_level("0.6.0", 5);
 
     /// The release that this process reports. A build with the simulator poses as the next release if `STARLING_CLAIMS`
     /// is `next`.
@@ -318,7 +166,8 @@ impl Release {
 
     const fn with_level(version: &'static str, level: u8) -> Self {
         let level = FeatureLevel(level);
-        let (oldest, newest) = (FIRST_MESSAGE_VERSION, level.message_version());
+        let oldest = FeatureLevel::OLDEST.message_version();
+        let newest = level.message_version();
         Self { version, messages: MessageVersions { oldest, newest }, level }
     }
 }
@@ -355,6 +204,6 @@ mod tests {
     #[test]
     fn this_release_is_the_one_that_its_level_needs() {
         assert_eq!(Release::THIS.level.release_needed(), Some(Release::THIS.version));
-        assert_eq!(Release::FIRST.messages, MessageVersions::FIRST);
+        assert_eq!(Release::PREVIOUS.level, FeatureLevel::OLDEST);
     }
 }

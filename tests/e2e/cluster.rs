@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
-use starling_types::Release;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
@@ -37,8 +36,6 @@ pub struct Node {
 #[derive(Debug)]
 pub struct Cluster {
     pub nodes: Vec<Node>,
-    /// Set if the data comes from an earlier release, so that the feature level stays low.
-    pub is_old: bool,
     folder: TempDir,
 }
 
@@ -72,7 +69,7 @@ impl Cluster {
     pub fn planned(n: usize, settings: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let nodes = (1..=n).map(|i| Node::new(i, folder.path())).collect();
-        let cluster = Self { nodes, is_old: false, folder };
+        let cluster = Self { nodes, folder };
         for i in 0..n {
             cluster.write_settings(i, settings);
         }
@@ -245,9 +242,7 @@ impl Cluster {
         let address = self.http(i);
         loop {
             let answer = ask(address, &Request::get("/readyz")).await;
-            if answer.is_ok_and(|answer| answer.status == 200)
-                && (self.is_old || self.has_all_features(i).await)
-            {
+            if answer.is_ok_and(|answer| answer.status == 200) && self.is_founded(i).await {
                 return;
             }
             let process = self.nodes[i].process.as_mut().expect("it runs");
@@ -258,14 +253,14 @@ impl Cluster {
         }
     }
 
-    /// On a busy machine, a new cluster reports ready before it has raised its feature level.
-    async fn has_all_features(&self, i: usize) -> bool {
+    /// On a busy machine, a new cluster reports ready before its state has the founders' tokens.
+    async fn is_founded(&self, i: usize) -> bool {
         let mut request = Request::get("/v1/cluster");
         if let Ok(token) = fs::read_to_string(self.nodes[i].data_dir().join("admin-token")) {
             request = request.header("Authorization", format!("Bearer {}", token.trim()));
         }
         let answer = ask(self.http(i), &request).await;
-        answer.is_ok_and(|answer| answer.json()["feature_level"] == Release::THIS.level.get())
+        answer.is_ok_and(|answer| answer.json()["epoch"].as_u64() > Some(1))
     }
 
     /// Waits until node i sees node `other` as `up` or `down`.

@@ -313,17 +313,3 @@ async fn a_node_that_is_not_ready_for_any_operation_refuses_the_whole_batch() {
     assert_eq!((refused.status, refused.problem().as_str()), (503, "not-ready"));
     assert_eq!(statuses(&ask(&mut client, "", &operations).await), [204, 503]);
 }
-
-#[tokio::test]
-async fn a_cluster_that_is_being_set_up_is_not_ready_for_newer_features() {
-    let server = Server::start().await;
-    let mut client = server.client().await;
-    *server.script.is_setting_up.lock().expect("no panic") = true;
-    let too_low = || Step::Fails(OperationError::LevelTooLow("values can have a ttl".into()));
-    for step in [too_low(), wrote(), too_low()] {
-        server.script.then(step);
-    }
-    let single = client.ask_with(("PUT", "/v1/kv/b/k?ttl=5m"), &[], "v").await;
-    assert_eq!((single.status, single.problem().as_str()), (503, "not-ready"));
-    assert_eq!(statuses(&ask(&mut client, "", &json!([put("a"), put("b")])).await), [204, 503]);
-}

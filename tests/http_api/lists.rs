@@ -138,7 +138,6 @@ async fn list_parameters_reach_the_node() {
     for (error, status, code) in [
         (ListError::Unsorted, 400, "invalid-parameter"),
         (ListError::Cursor(starling_node::operation::CursorError::Old), 400, "invalid-cursor"),
-        (ListError::OldNodes, 409, "upgrade-unfinished"),
         (ListError::Operation(OperationError::NotReady("it starts".into())), 503, "not-ready"),
     ] {
         server.script.then_list(Err(error));

@@ -74,8 +74,7 @@ pub struct Script {
     /// The results of the next lists, each with its delay.
     pages: Mutex<VecDeque<(Duration, Result<ListAnswer, ListError>)>>,
     pub not_ready: Mutex<Option<String>>,
-    pub is_setting_up: Mutex<bool>,
-    /// Otherwise a touch at the minter is refused, as below feature level 5, and takes no step.
+    /// Otherwise a touch at the minter is refused, as without a quorum, and takes no step.
     pub takes_touches: Mutex<bool>,
     pub go_on: Notify,
     pub waiting: Notify,
@@ -174,7 +173,6 @@ impl Script {
             lists: Mutex::default(),
             pages: Mutex::default(),
             not_ready: Mutex::default(),
-            is_setting_up: Mutex::default(),
             takes_touches: Mutex::default(),
             go_on: Notify::new(),
             waiting: Notify::new(),
@@ -321,7 +319,7 @@ impl Service for Script {
 
     fn write(&self, write: Write) -> BoxFuture<'_, Result<WriteAnswer, OperationError>> {
         if write.kind == WriteKind::Touch && !*self.takes_touches.lock().expect("no panic") {
-            return Box::pin(async { Err(OperationError::LevelTooLow("it can touch".into())) });
+            return Box::pin(async { Err(OperationError::Level("it needs a quorum".into())) });
         }
         self.writes.lock().expect("no panic").push(write);
         Box::pin(async {
@@ -585,10 +583,6 @@ impl Service for Script {
         &self.memory
     }
 
-    fn was_setting_up(&self, _: Instant) -> bool {
-        *self.is_setting_up.lock().expect("no panic")
-    }
-
     fn readiness(&self) -> Readiness {
         let why = self.not_ready.lock().expect("no panic").clone();
         why.map_or(Readiness::Ready, Readiness::NotReady)
@@ -644,11 +638,11 @@ impl Service for Script {
     }
 
     fn watch_key(&self, _: KeyPath) -> Result<Box<dyn KeyWatch>, FollowError> {
-        Err(FollowError::LevelTooLow)
+        Err(OperationError::NotReady("it has no keys to watch".into()).into())
     }
 
     fn open_session(&self, _: &str, _: &Bucket, _: Option<&Key>) -> Result<Session, TokenFailure> {
-        Err(OperationError::LevelTooLow("a request can have a session".into()).into())
+        Err(OperationError::NotReady("it has no sessions".into()).into())
     }
 
     fn overview(&self) -> BoxFuture<'_, Result<ClusterView, OperationError>> {

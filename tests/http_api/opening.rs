@@ -1,6 +1,6 @@
 //! Responses while the node opens its data.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use starling_http::{Opening, Origins, Port, listen};
 use starling_node::{Randomness, SystemClock};
@@ -15,7 +15,7 @@ async fn a_node_that_opens_its_data_is_healthy_but_not_ready() {
         origins: Origins::default(),
         clock: Arc::new(SystemClock),
         random: Randomness::from_seed(1),
-        trouble: Mutex::default(),
+        trouble: <_>::default(),
     });
     let answers = Arc::clone(&opening);
     let answering =

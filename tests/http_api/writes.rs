@@ -236,11 +236,6 @@ async fn a_ttl_goes_to_the_node_and_answers_say_when_the_key_expires() {
             "{target}"
         );
     }
-    let upgrade = OperationError::LevelTooLow("values can have a ttl".into());
-    server.script.then(Step::Fails(upgrade));
-    let reply = client.ask_with(("PUT", "/v1/kv/b/k?ttl=5m"), &[], "v").await;
-    assert_eq!((reply.status, reply.problem().as_str()), (409, "upgrade-unfinished"));
-    assert_eq!(reply.json()["maybe_applied"], false);
 
     let Step::Wrote(answer) = wrote() else { unreachable!("it is a write's") };
     server.script.then(Step::Wrote(WriteAnswer { expires_ms: Some(784_111_777_042), ..answer }));

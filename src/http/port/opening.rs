@@ -2,7 +2,7 @@
 //! requests get `not-ready`, so that clients use another node.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::CONNECTION;
@@ -19,6 +19,7 @@ use super::wire::Stream;
 use crate::message::answer::{self, Answer};
 use crate::message::error::Code;
 use crate::message::origin::Origins;
+use parking_lot::Mutex;
 use starling_api::health::Status;
 use starling_node::{Clock, Randomness};
 use starling_types::{Epoch, RequestId};
@@ -50,17 +51,17 @@ impl Opening {
     /// From now on, clients are told that the data can't be opened yet, and why.
     pub fn meets_trouble(&self, why: &str) {
         let detail = format!("the node can't open its data yet, and goes on trying: {why}");
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = Some(detail);
+        *self.trouble.lock() = Some(detail);
     }
 
     /// Clears the error, because another attempt to open the data begins.
     pub fn tries_again(&self) {
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.trouble.lock() = None;
     }
 
     /// Why the data can't be opened just now.
     pub fn trouble(&self) -> Option<String> {
-        self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.trouble.lock().clone()
     }
 
     /// Responds to the first request of each connection, until this future is dropped.

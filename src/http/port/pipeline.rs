@@ -78,16 +78,13 @@ impl App {
         let scope =
             Scope::new(Some(call.request_id.clone()), span.as_ref()).timed_by(timeline.clone());
         let done = AssertUnwindSafe(scope.run(self.dispatch(&mut call, &mut body, shown)));
-        let mut done = done.catch_unwind().await.unwrap_or_else(|panic| {
+        let done = done.catch_unwind().await.unwrap_or_else(|panic| {
             let panic = panic_text(panic.as_ref());
             tracing::error!(request_id = %call.request_id, panic, "a handler panicked");
             // The write may have been sent before the panic.
             Err(Failure::new(Code::Internal, "a bug in the node; its log has the request id")
                 .maybe_applied())
         });
-        if let Err(failure) = done {
-            done = Err(self.explain_set_up(&call, failure));
-        }
         body.leave_place();
         let trouble = match &done {
             Ok(answer) => answer.extensions().get().map(|Trouble(code)| *code),

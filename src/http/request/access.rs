@@ -326,7 +326,6 @@ impl From<CallerError> for Failure {
         let detail = error.to_string();
         match error {
             CallerError::NoState => Self::new(Code::NotReady, detail),
-            CallerError::LevelTooLow => Self::new(Code::UpgradeUnfinished, detail),
             CallerError::Nobody => Self::unauthenticated(CHALLENGE, detail),
             CallerError::Unreadable
             | CallerError::Unknown(_)

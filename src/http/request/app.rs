@@ -296,13 +296,4 @@ impl App {
         );
         Failure::new(Code::Overloaded, detail)
     }
-
-    /// Turns `upgrade-unfinished` into `not-ready` while a new cluster is being set up, so that clients retry.
-    pub(crate) fn explain_set_up(&self, call: &Call<'_>, failure: Failure) -> Failure {
-        if failure.code() == Code::UpgradeUnfinished && self.service.was_setting_up(call.complete) {
-            let detail = "the cluster has just formed and is being set up, which needs all of its nodes; retry in a moment";
-            return Failure::new(Code::NotReady, detail);
-        }
-        failure
-    }
 }

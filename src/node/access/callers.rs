@@ -7,7 +7,7 @@ use crate::operation::{Caller, CallerError, Proof};
 use crate::view::rfc3339;
 use starling_protocol::bearer::BearerToken;
 use starling_protocol::cluster::{Grant, Holder, TokenEntry};
-use starling_types::{ACCESS_SINCE, CallerName, ClientCertificate, TokenId};
+use starling_types::{CallerName, ClientCertificate, TokenId};
 
 impl Access {
     /// Identifies the caller of a request from its credentials.
@@ -48,11 +48,9 @@ impl Access {
         {
             return Ok(caller);
         }
-        let level = self.layout.get().map(|layout| layout.state.features.level());
-        match (level, proof) {
-            (Some(level), _) if level < ACCESS_SINCE => Err(CallerError::LevelTooLow),
-            (_, Proof::Nothing) => Err(CallerError::Nobody),
-            (_, Proof::Unreadable) => Err(CallerError::Unreadable),
+        match proof {
+            Proof::Nothing => Err(CallerError::Nobody),
+            Proof::Unreadable => Err(CallerError::Unreadable),
             _ => Err(CallerError::NoState),
         }
     }

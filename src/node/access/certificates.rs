@@ -20,9 +20,7 @@ impl Access {
     ) -> Result<u64, TopologyError> {
         let expires_ms = now_ms + INVITED_FOR_MS;
         let invited = Invited { node, key, expires_ms, used_for: None };
-        let decided = self
-            .decide("nodes can be invited", |features| features.invite(id, &invited, now_ms))
-            .await?;
+        let decided = self.decide(|features| features.invite(id, &invited, now_ms)).await?;
         // Don't fail: the caller would lose the invitation's text, and the other nodes will soon learn of it.
         if let Err(error) = decided.refuse() {
             tracing::warn!(%error, "a new invitation is not known to all nodes yet");
@@ -37,8 +35,7 @@ impl Access {
         key: [u8; 32],
         now_ms: u64,
     ) -> Result<(), TopologyError> {
-        let decided =
-            self.decide("invitations can be redeemed", |features| features.redeem(id, key, now_ms));
+        let decided = self.decide(|features| features.redeem(id, key, now_ms));
         // A majority has decided that the invitation is spent, so unconfirmed nodes don't matter.
         decided.await.map(drop)
     }
@@ -51,9 +48,7 @@ impl Access {
         now_ms: u64,
     ) -> Result<(), TopologyError> {
         let until_ms = until_ms.unwrap_or(now_ms + LONG_MS);
-        let decided = self.decide("certificates can be revoked", |features| {
-            features.revoke(serial, until_ms, now_ms)
-        });
+        let decided = self.decide(|features| features.revoke(serial, until_ms, now_ms));
         decided.await?.refuse()
     }
 }

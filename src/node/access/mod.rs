@@ -4,9 +4,11 @@
 
 mod callers;
 mod certificates;
+mod founding;
 mod guard;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -23,7 +25,7 @@ use starling_protocol::bearer::{AdminToken, BearerToken};
 use starling_protocol::cluster::{
     ChangeError, Features, Holder, StateStamp, TokenEntry, TokenError, Tokens, edited,
 };
-use starling_types::{ACCESS_SINCE, LIMITS_SINCE, Right, SITES_SINCE, TokenId};
+use starling_types::TokenId;
 
 /// The delay between attempts to add this node's own token.
 const ADD_AGAIN: Duration = Duration::from_secs(2);
@@ -33,20 +35,21 @@ pub struct Access {
     layout: Arc<CurrentLayout>,
     peers: Arc<Peers>,
     register: Arc<Register>,
+    /// The cluster has just formed, and its state may still lack the founders' tokens.
+    is_founding: AtomicBool,
 }
 
 impl Access {
     pub fn new(parts: &CoreParts, register: &Arc<Register>) -> Self {
         let CoreParts { runtime, layout, peers, .. } = parts.clone();
-        Self { runtime, layout, peers, register: Arc::clone(register) }
+        let is_founding = AtomicBool::new(false);
+        Self { runtime, layout, peers, register: Arc::clone(register), is_founding }
     }
 
     /// Applies `edit` to the cluster state's `Features` by consensus, and waits for every live node to adopt the
-    /// result. An edit that changes nothing succeeds. `what` describes the action, such as "tokens can be made", for
-    /// the error about an unfinished upgrade.
+    /// result. An edit that changes nothing succeeds.
     pub async fn decide(
         self: &Arc<Self>,
-        what: &str,
         edit: impl Fn(&mut Features) -> Result<(), ChangeError> + Sync,
     ) -> Result<Unconfirmed, TopologyError> {
         self.layout.coordinating()?;
@@ -55,25 +58,12 @@ impl Access {
             Err(ProposeError::Change(ChangeError::Nothing)) => {
                 Ok(self.register.confirm(&self.layout.serving()?.state).await)
             }
-            Err(ProposeError::Change(ChangeError::LevelTooLow)) => {
-                Err(TopologyError::LevelTooLow(what.into()))
-            }
             Err(error) => Err(error.into()),
         }
     }
 
     /// Creates a token, and waits for the live nodes to adopt it.
     pub async fn create_token(self: &Arc<Self>, new: NewToken) -> Result<MadeToken, TopologyError> {
-        if new.limits.sets_any() || new.grant.tenancy().is_isolated {
-            self.require_tenancies()?;
-        }
-        // Nodes of earlier releases don't know the `replicate` right. One token with it would keep them from decoding
-        // any token.
-        if new.grant.rights().iter().any(|right| right == Right::Replicate)
-            && self.layout.serving()?.state.features.level() < SITES_SINCE
-        {
-            return Err(TopologyError::LevelTooLow("a token can have the right replicate".into()));
-        }
         let random = &self.runtime.random;
         let token = BearerToken::new(TokenId::new(random.u64()), random.bytes());
         let entry = TokenEntry {
@@ -84,13 +74,12 @@ impl Access {
             certificate: new.certificate,
             created_ms: self.runtime.agreed_ms(),
         };
-        let added = self.decide("tokens can be made", |features| {
-            let level = features.level();
+        let added = self.decide(|features| {
             features.change_tokens(|tokens| match tokens.get(token.id()) {
                 // The token is already there: an earlier proposal that seemed to fail was committed.
                 Some(known) if known.hash == entry.hash => Ok(()),
                 _ => {
-                    tokens.add(token.id(), entry.clone(), level)?;
+                    tokens.add(token.id(), entry.clone())?;
                     Ok(tokens.change_limits(token.id(), |limits| new.limits.applied_to(limits))?)
                 }
             })
@@ -109,8 +98,7 @@ impl Access {
         id: TokenId,
         patch: LimitsPatch,
     ) -> Result<Arc<TokenEntry>, TopologyError> {
-        self.require_tenancies()?;
-        let changed = self.decide("tokens can have limits", |features| {
+        let changed = self.decide(|features| {
             Ok(features.change_tokens(|tokens| {
                 tokens.change_limits(id, |limits| patch.applied_to(limits))
             })?)
@@ -123,22 +111,11 @@ impl Access {
         self.tokens()?.get(id).cloned()
     }
 
-    /// Fails unless all nodes support token limits, prefixes and isolation. A node of an earlier release would ignore
-    /// these restrictions, and let the token access all keys.
-    fn require_tenancies(&self) -> Result<(), TopologyError> {
-        match self.layout.serving()?.state.features.level() >= LIMITS_SINCE {
-            true => Ok(()),
-            false => Err(TopologyError::LevelTooLow(
-                "a token can have limits, a prefix or isolation".into(),
-            )),
-        }
-    }
-
     /// Revokes a token on every live node. If it is a node's own token, that node creates a new one.
     pub async fn revoke_token(self: &Arc<Self>, id: TokenId) -> Result<(), TopologyError> {
         let now_ms = self.runtime.agreed_ms();
         let is_there = self.layout.serving()?.state.features.tokens().get(id).is_some();
-        let revoked = self.decide("tokens can be revoked", |features| {
+        let revoked = self.decide(|features| {
             features.change_tokens(|tokens| match tokens.revoke(id, now_ms) {
                 Err(TokenError::Unknown(_)) => Ok(()),
                 revoked => revoked.map_err(ChangeError::from),
@@ -148,12 +125,9 @@ impl Access {
         if is_there { Ok(()) } else { Err(ChangeError::from(TokenError::Unknown(id)).into()) }
     }
 
-    /// The cluster's tokens. `None` until there is a cluster state that supports tokens.
+    /// The cluster's tokens. `None` until there is a cluster state.
     pub fn tokens(&self) -> Option<Arc<Tokens>> {
-        self.layout.of_state(|state| {
-            let features = &state.features;
-            (features.level() >= ACCESS_SINCE).then(|| Arc::clone(features.tokens()))
-        })?
+        self.layout.of_state(|state| Arc::clone(state.features.tokens()))
     }
 
     /// Keeps this node's own token and its `auth` in the cluster state until the node stops.
@@ -192,9 +166,6 @@ impl Recurring for OwnToken {
     async fn round(&mut self, _report: &Report) -> RoundOutcome {
         let layout = self.access.layout.get().expect("a serving node has a layout");
         self.looked_at = Some(layout.stamp);
-        if layout.state.features.level() < ACCESS_SINCE {
-            return RoundOutcome::Waiting("the end of the upgrade".into());
-        }
         let present = layout.state.features.tokens().of_node(&layout.this().id);
         match self.add_unless(present).await {
             Ok(()) => RoundOutcome::Done,
@@ -222,7 +193,7 @@ impl OwnToken {
             tracing::warn!(id = %token.id, "this node has a new admin-token");
         }
         let (node, now_ms) = (&runtime.settings.id, runtime.agreed_ms());
-        let added = self.access.decide("a node can have a token", |features| {
+        let added = self.access.decide(|features| {
             features.change_tokens(|tokens| {
                 tokens.set_admin(node, token, now_ms);
                 Ok(())

@@ -147,9 +147,6 @@ impl BucketDrops {
                 let number = drops.finished() + u64::from(drops.running() == Some(bucket));
                 Ok((other == *bucket).then_some(number))
             }
-            Err(ProposeError::Change(ChangeError::LevelTooLow)) => {
-                Err(TopologyError::LevelTooLow("a bucket can be dropped".into()))
-            }
             Err(error) => Err(error.into()),
         }
     }

@@ -79,9 +79,6 @@ impl GroupFounder {
         let survey = self.exact.survey(&layout, bucket).await;
         let survey =
             survey.ok_or_else(|| TopologyError::Wrong(format!("bucket {bucket} is not exact")))?;
-        if survey.orders.is_none() {
-            return Err(TopologyError::LevelTooLow("a copy can be chosen".into()));
-        }
         let disk = chosen_disk(&layout, &survey, bucket, node)?;
         let ended = survey.group.ended();
         let decided = self.register.propose(|state| {

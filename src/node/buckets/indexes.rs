@@ -24,7 +24,7 @@ use starling_protocol::cluster::StateStamp;
 use starling_protocol::index::{BuildState, DeclaredIndex, positions_after};
 use starling_protocol::listing::Cursor;
 use starling_protocol::operation::ReplicaOutcome;
-use starling_types::{Bucket, INDEXES_SINCE, MANY_BUCKETS_SINCE, PartitionId};
+use starling_types::{Bucket, PartitionId};
 
 /// The timeout for fetching the states of a node's index builds.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -47,8 +47,7 @@ impl ClusterBuilds {
         let features = &self.layout.state.features;
         let is_exact = features.exact(bucket).is_some();
         let states = self.reports_of(bucket).filter_map(|report| report.state_of(index.id));
-        let unreported =
-            (!is_exact && features.level() >= MANY_BUCKETS_SINCE).then_some(BuildState::Built);
+        let unreported = (!is_exact).then_some(BuildState::Built);
         let state = BuildState::of_nodes(states, is_exact).or(unreported);
         state.filter(|_| is_exact || !self.lacks_a_node)
     }
@@ -120,9 +119,6 @@ impl Buckets {
         let state = &layout.state;
         let features = &state.features;
         let bucket = &list.selection.bucket;
-        if features.level() < INDEXES_SINCE {
-            return Err(OperationError::LevelTooLow("a bucket can have indexes".into()).into());
-        }
         // A former index comes first, so it serves until it is removed.
         let index = features.kept_indexes(bucket).find(|index| index.name == query.index);
         let index =
@@ -150,7 +146,7 @@ impl Buckets {
         let next = last.map(|last| {
             let cursor =
                 Cursor { made_ms: now_ms, partition: PartitionId::new(0), bound: Some(last) };
-            cursor.seal_for(&subject, key, (state.cluster, state.features.level()))
+            cursor.seal_for(&subject, key, state.cluster)
         });
         Ok(ListAnswer {
             keys,

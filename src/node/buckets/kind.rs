@@ -24,9 +24,7 @@ use starling_protocol::cluster::groups::{
 };
 use starling_protocol::cluster::sites::refuse_other_kind;
 use starling_protocol::cluster::{ChangeError, ClusterState};
-use starling_types::{
-    Bucket, EXACT_SINCE, FeatureLevel, NodeId, RequestId, Separator, UNASKED_SINCE, VnodeId,
-};
+use starling_types::{Bucket, NodeId, RequestId, Separator, VnodeId};
 
 /// The timeout for a node to report whether it holds data of the bucket.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -138,12 +136,6 @@ impl BucketKinds {
             }
             if wanted == present {
                 return Ok(());
-            }
-            if wanted.is_exact && layout.state.features.level() < EXACT_SINCE {
-                return Err(TopologyError::LevelTooLow("a bucket can be exact".into()));
-            }
-            if layout.state.features.level() < FeatureLevel::new(1) {
-                return Err(TopologyError::LevelTooLow("a bucket can have a group_by".into()));
             }
             match self.change_from(&layout, bucket, &wanted, accepts_loss, until).await {
                 Err(TopologyError::EpochChanged) if Instant::now() < until => {}
@@ -406,7 +398,7 @@ fn without_asking(
         ))),
         None => Err(silent(bucket, absent, advice)),
     };
-    if state.features.level() < UNASKED_SINCE || !has_quorums(&|_, _| true) {
+    if !has_quorums(&|_, _| true) {
         return refuse("");
     }
     match consent {

@@ -18,10 +18,7 @@ use starling_protocol::cluster::{
     with_declared, with_indexes, with_limits, with_ttl,
 };
 use starling_protocol::exact::{GroupOrders, MOST_FIRST_REVISION};
-use starling_types::{
-    Bucket, CHANGES_SINCE, DOCUMENTS_SINCE, DROPS_SINCE, ERAS_SINCE, EXPIRY_SINCE,
-    INDEX_PREFIXES_SINCE, INDEXES_SINCE, LIMITS_SINCE, Level, ReplicationFactor, Ttl,
-};
+use starling_types::{Bucket, Level, ReplicationFactor, Ttl};
 
 /// How long a request that declares indexes waits until they are built, and how often it polls their states.
 const BUILD_PATIENCE: Duration = Duration::from_secs(5);
@@ -92,7 +89,6 @@ impl Buckets {
     ) -> Result<(BucketView, bool), TopologyError> {
         let layout = self.layout.coordinating()?;
         layout.refuse_dropping(&bucket)?;
-        check_features(&layout.state, patch.as_ref(), indexes)?;
         // Validate the whole patch first, because `kinds.change` below commits a part of it separately.
         change_of(&layout.state, &bucket, patch.as_ref())?;
         has_changes_after(&layout.state.features, &bucket, patch.as_ref())?;
@@ -243,33 +239,6 @@ fn change_of(
     Ok((change(own), ttl))
 }
 
-/// Refuses properties that the cluster's feature level does not have.
-fn check_features(
-    state: &ClusterState,
-    patch: Option<&BucketPatch>,
-    indexes: &IndexChange,
-) -> Result<(), TopologyError> {
-    let Some(patch) = patch else { return Ok(()) };
-    for (is_asked, since, what) in [
-        (patch.ttl.flatten().is_some(), EXPIRY_SINCE, "a bucket can have a ttl"),
-        (patch.changes == Some(Some(true)), CHANGES_SINCE, "a bucket can list its changes"),
-        (patch.declared == Some(Some(true)), DROPS_SINCE, "a bucket can be declared"),
-        (patch.has_documents() == Some(true), DOCUMENTS_SINCE, "a bucket can hold documents"),
-        (indexes.named.values().any(Option::is_some), INDEXES_SINCE, "a bucket can have indexes"),
-        (indexes.sets_a_prefix(), INDEX_PREFIXES_SINCE, "an index can have a prefix"),
-        (
-            patch.limits.iter().flatten().any(LimitsPatch::sets_any),
-            LIMITS_SINCE,
-            "a bucket can have limits",
-        ),
-    ] {
-        if is_asked && state.features.level() < since {
-            return Err(TopologyError::LevelTooLow(what.into()));
-        }
-    }
-    Ok(())
-}
-
 /// Validates a patch's `min_revision`. `is_exact` is the patch's `exact` property, if it sets one.
 fn check_min_revision(
     state: &ClusterState,
@@ -284,10 +253,7 @@ fn check_min_revision(
     if revision > MOST_FIRST_REVISION {
         return Err(TopologyError::Wrong(format!("min_revision is at most {MOST_FIRST_REVISION}")));
     }
-    match state.features.level() >= ERAS_SINCE {
-        true => Ok(()),
-        false => Err(TopologyError::LevelTooLow("a bucket can have a min_revision".into())),
-    }
+    Ok(())
 }
 
 /// The properties that an exact bucket stores, which are only its `n`. The others may have the fixed values that a GET

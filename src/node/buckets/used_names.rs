@@ -16,7 +16,7 @@ use crate::parts::CoreParts;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::messages::{Answer, Request};
 use starling_protocol::cluster::{ChangeError, MOST_USED_NAMES, StateStamp, UsedNames, edited};
-use starling_types::{Bucket, UNASKED_SINCE};
+use starling_types::Bucket;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -45,9 +45,8 @@ impl Recurring for UsedNameRounds {
     async fn round(&mut self, _report: &Report) -> RoundOutcome {
         let layout = self.parts.layout.get().expect("a serving node has a layout");
         let features = &layout.state.features;
-        let is_needed = features.is_declared_only() && features.level() >= UNASKED_SINCE;
         let is_complete = features.used_names().is_some_and(|used| used.is_complete);
-        if !is_needed || (is_complete && self.unlisted(&layout).is_empty()) {
+        if !features.is_declared_only() || (is_complete && self.unlisted(&layout).is_empty()) {
             self.done_at = Some(layout.stamp);
             return RoundOutcome::Done;
         }

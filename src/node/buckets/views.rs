@@ -89,9 +89,9 @@ impl Buckets {
                 // Don't name the bucket in the error, because the caller's token may not be allowed to see it.
                 let silent = "no member of some exact bucket responds; try again later";
                 let group = group.ok_or_else(|| OperationError::NotReady(silent.into()))?;
-                let count =
+                let live =
                     BucketCount { keys: group.keys, bytes: group.bytes, is_estimated: false };
-                counts.push((bucket.clone(), count.into()));
+                counts.push((bucket.clone(), BucketCensus { live, expired_bytes: 0 }));
             }
         }
         Ok(counts)

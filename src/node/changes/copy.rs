@@ -47,7 +47,6 @@ impl Asking<'_> {
         let page = match listed {
             Ok(page) => page,
             Err(ListError::Operation(error)) => return Err(error.into()),
-            Err(ListError::OldNodes) => return Err(FollowError::LevelTooLow),
             Err(ListError::Cursor(_) | ListError::Unsorted) => return Ok(None),
         };
         if !self.is_exact() {

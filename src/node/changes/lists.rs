@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::Changes;
 use crate::layout::{Layout, Peer, ReplicaSet};
 use crate::peers::calls::CallOptions;
+use crate::reach::CallAnswer;
 use crate::reach::Calls;
 use starling_peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
 use starling_protocol::changes::{Coverage, DiskId, Holders, ListedChanges, RoundKey};
@@ -152,7 +153,7 @@ impl Asking<'_> {
             next = calls.next_until(self.terms.deadline).await;
         }
         next.map(|(disk, answer)| match answer {
-            Ok(Answer::Changes(answer)) => (disk, Some(*answer)),
+            Ok(CallAnswer::Other(Answer::Changes(answer))) => (disk, Some(*answer)),
             _ => (disk, None),
         })
     }

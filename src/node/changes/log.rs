@@ -13,7 +13,7 @@ use crate::operation::{
 };
 use starling_protocol::causality::Shown;
 use starling_protocol::changes::FeedOrigin;
-use starling_types::{Level, Order, PAGE_REVISIONS_SINCE, RequestId};
+use starling_types::{Level, Order, RequestId};
 
 /// A finished round in an exact bucket.
 pub(super) struct LogRound {
@@ -25,8 +25,8 @@ pub(super) struct LogRound {
     read_to: u64,
     has_more: bool,
     complete_after: u64,
-    /// The revision of the snapshot that was read. `None` if the leader may be of a release that takes none.
-    pub snapshot: Option<u64>,
+    /// The revision of the snapshot that was read.
+    pub snapshot: u64,
     /// The memory reserved for the values.
     _share: Option<Share>,
 }
@@ -83,8 +83,6 @@ impl Asking<'_> {
         self.changes.runtime.metrics.changed_keys_read(keys.len() as u64);
         let mut changes: Vec<_> = keys.into_iter().map(change_of).collect();
         changes.sort_by_key(|(revision, _)| *revision);
-        let snapshot =
-            (self.layout.state.features.level() >= PAGE_REVISIONS_SINCE).then_some(revision);
         Ok(LogRound {
             origin,
             news,
@@ -92,7 +90,7 @@ impl Asking<'_> {
             read_to,
             has_more,
             complete_after,
-            snapshot,
+            snapshot: revision,
             _share: share,
         })
     }

@@ -39,7 +39,7 @@ use crate::peers::Peers;
 use crate::runtime::Runtime;
 use starling_api::replication::DigestsPage;
 use starling_protocol::changes::FeedOrigin;
-use starling_types::{Bucket, CHANGES_SINCE, KeyPath, RequestId};
+use starling_types::{Bucket, KeyPath, RequestId};
 
 pub struct Changes {
     runtime: Arc<Runtime>,
@@ -82,7 +82,7 @@ impl Changes {
 
     /// Begins to wait for a key.
     pub fn watch_key(self: &Arc<Self>, path: KeyPath) -> Result<Box<dyn KeyWatch>, FollowError> {
-        refuse_low_level(&*self.layout.serving()?)?;
+        self.layout.serving()?;
         Ok(Box::new(KeyWait::new(self, path)))
     }
 
@@ -97,12 +97,7 @@ impl Changes {
     }
 }
 
-fn refuse_low_level(layout: &Layout) -> Result<(), FollowError> {
-    (layout.state.features.level() >= CHANGES_SINCE).then_some(()).ok_or(FollowError::LevelTooLow)
-}
-
 fn origin_of(layout: &Layout, bucket: &Bucket) -> Result<FeedOrigin, FollowError> {
-    refuse_low_level(layout)?;
     layout.state.features.feed(bucket).ok_or_else(|| FollowError::Off(bucket.clone()))?;
     Ok(FeedOrigin::of(&layout.state, bucket))
 }

@@ -345,7 +345,7 @@ impl FeedReader {
             true => (FeedPhase::Behind, Resume::AtOnce),
             false => (FeedPhase::CaughtUp, Resume::OnNews(round.news)),
         };
-        let revision = round.snapshot.filter(|revision| !has_more && *revision == read_to);
+        let revision = (!has_more && round.snapshot == read_to).then_some(read_to);
         self.rest = is_full.then_some(SharedRound::Log(round));
         let is_due = phase != from.phase && !has_more;
         let position = FeedPosition { stamps: Stamps::at_revision(read_to), phase, ..from };

@@ -17,7 +17,6 @@ use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, Mark, Request};
 use starling_protocol::changes::{Witness, Witnesses};
 use starling_protocol::exact::DiskTag;
-use starling_types::WITNESSES_SINCE;
 
 /// The timeout for a node to confirm a witness. A silent node is asked again before the next page.
 const ASK_TIMEOUT: Duration = Duration::from_millis(250);
@@ -82,9 +81,6 @@ impl Asking<'_> {
     /// Advances each witness to its node's latest known disk position. A witness from an earlier boot stays unchanged
     /// until `confirm` has checked it.
     pub fn renew(&self, witnesses: &mut Witnesses) {
-        if self.layout.state.features.level() < WITNESSES_SINCE {
-            return;
-        }
         let listed = || self.layout.peers.iter().map(|peer| DiskTag::from(peer.incarnation));
         witnesses.retain(|disk, _| listed().any(|it| it == *disk));
         let set = self.is_exact().then(|| holders(self.layout, self.bucket));

@@ -12,12 +12,12 @@ use crate::layout::{Layout, Peer, Unproven};
 use crate::peers::calls::Outgoing;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::PeerAddress;
-use starling_peer::messages::{Answer, Candidate, Request, UpgradeAsk, VnodeSet};
+use starling_peer::messages::{Answer, Candidate, Request, VnodeSet};
 use starling_protocol::bearer::AdminToken;
 use starling_protocol::cluster::{
     Change, ChangeError, ClusterState, Joiner, refuse_loss, with_admins,
 };
-use starling_types::{ACCESS_SINCE, Bucket, Epoch, FeatureLevel, NodeId};
+use starling_types::{Bucket, Epoch, FeatureLevel, NodeId};
 
 /// Why the nodes that a transition names are unsuitable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,7 +41,7 @@ pub enum Unfit {
     )]
     NotEmpty(NodeId),
     #[error(
-        "{node} runs release {runs}, and this cluster has feature level {level}; start it with release {} or later",
+        "{node} runs release {runs}, which is too old for this cluster; start it with release {} or later",
         .level.release_needed().unwrap_or("of this node")
     )]
     OldRelease { node: NodeId, runs: String, level: FeatureLevel },
@@ -87,21 +87,14 @@ impl Transitions {
 
     /// Fetches the admin tokens of the joining nodes. A node that does not respond adds its token itself later.
     async fn admins_of(&self, change: &Change) -> BTreeMap<NodeId, AdminToken> {
-        let level = self.layout.get().map(|layout| layout.state.features.level());
-        if self.runtime.admin.is_none() || level < Some(ACCESS_SINCE) {
+        if self.runtime.admin.is_none() {
             return BTreeMap::new();
         }
-        let deadline = Instant::now() + ASK_TIMEOUT;
         let joiners = change.join.iter().chain(change.replace.values());
         let asked = joiners.map(|joiner| async move {
             let address = PeerAddress::new(&joiner.peer).ok()?;
-            let introduce = Request::Upgrade(UpgradeAsk::Introduce);
-            let outgoing =
-                Outgoing { to: Some(joiner.incarnation), ..Outgoing::control(introduce, deadline) };
-            match self.peers.call_address(&address, outgoing).await {
-                Ok(Answer::Upgrade(abilities)) => Some((joiner.id.clone(), abilities.admin?)),
-                _ => None,
-            }
+            let abilities = self.peers.introduce(&address, joiner.incarnation).await?;
+            Some((joiner.id.clone(), abilities.admin?))
         });
         join_all(asked).await.into_iter().flatten().collect()
     }
@@ -137,7 +130,7 @@ impl Transitions {
         if !candidate.is_empty {
             return Err(Unfit::NotEmpty(joiner.id.clone()));
         }
-        let level = layout.state.features.level();
+        let level = layout.state.features.needed_level();
         let speaks = PeerAddress::new(&joiner.peer).map(|at| self.peers.transport.version(&at));
         if speaks.is_ok_and(|version| version < level.message_version()) {
             let (node, runs) = (joiner.id.clone(), candidate.software);

@@ -18,7 +18,7 @@ use crate::layout::{FIRST_VOTERS, Layout, Peer};
 use crate::peers::calls::Outgoing;
 use starling_peer::messages::{Answer, Candidate, Refusal, Reply, Request};
 use starling_protocol::cluster::{Change, Joiner, Role, StateStamp};
-use starling_types::{FIRST_VOTERS_SINCE, NodeId, Weight};
+use starling_types::{NodeId, Weight};
 
 /// How long a candidate is remembered after it was last heard of.
 const CANDIDATE_AGE: Duration = Duration::from_secs(5);
@@ -72,8 +72,7 @@ impl Candidates {
 
     /// Asks the first voters for their candidates. In a small cluster, each node hears from all candidates itself.
     pub(super) async fn refresh(&self, layout: &Arc<Layout>, within: Duration) {
-        if layout.peers.len() <= FIRST_VOTERS || layout.state.features.level() < FIRST_VOTERS_SINCE
-        {
+        if layout.peers.len() <= FIRST_VOTERS {
             return;
         }
         let (peers, deadline) = (&self.transitions.peers, Instant::now() + within);
@@ -102,8 +101,7 @@ impl Candidates {
     /// Tells the first voter of a candidate, unless other members ask this node. The candidate may lack the present
     /// addresses of the first voters.
     fn pass_on(&self, layout: &Layout, candidate: &Candidate) {
-        let is_needed =
-            layout.state.features.level() >= FIRST_VOTERS_SINCE && !layout.is_among_first_voters();
+        let is_needed = !layout.is_among_first_voters();
         let Some(first) = layout.first_voters().next().filter(|_| is_needed) else { return };
         let (peers, address) = (Arc::clone(&self.transitions.peers), first.address());
         let request = Request::Announce(Box::new((candidate.clone(), layout.stamp)));

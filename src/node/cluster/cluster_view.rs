@@ -175,7 +175,7 @@ impl Topology {
         let hello = is_me.then(|| self.peers.hello());
         let details = announcement.map(|announcement| (announcement.http, announcement.software));
         let (http, software) = hello.map(|hello| (hello.http, hello.software)).or(details).unzip();
-        let address = match is_me && self.peers.starts.is_enforced() {
+        let address = match is_me {
             true => Some(self.runtime.settings.advertise_peer.clone()),
             false => self.peers.starts.address_of(node),
         };

@@ -52,7 +52,6 @@ use starling_peer::messages::{Answer, Refusal, Reply, Request};
 use starling_protocol::cluster::{ClusterState, StampedState, Standing, StateDelta, StateStamp};
 use starling_storage::BoxFuture;
 use starling_storage::CommitError;
-use starling_types::DELTAS_SINCE;
 
 /// How many states [`Epochs::recent`] holds.
 const RECENT_STATES: usize = 2;
@@ -340,7 +339,7 @@ impl Epochs {
     /// Fetches a peer's state; `None` if the peer has this node's, or does not respond.
     async fn fetch(&self, address: &PeerAddress, deadline: Instant) -> Option<StampedState> {
         let ask = |request| self.peers.call_address(address, Outgoing::control(request, deadline));
-        let known = self.layout.get().filter(|it| it.state.features.level() >= DELTAS_SINCE);
+        let known = self.layout.get();
         let request = known.map_or(Request::State, |it| Request::StateAfter(Box::new(it.stamp)));
         let answer = match ask(request).await.ok()? {
             Answer::Delta(delta) => match self.resolve(&*delta?) {

@@ -17,7 +17,7 @@ use crate::operation::{
 use crate::view::PlanView;
 use starling_protocol::cluster::Features;
 use starling_protocol::cluster::{Change, ChangeError, ClusterState, Joiner, Role};
-use starling_types::{Bucket, DROPS_SINCE, HISTORY_AGES_SINCE, NodeId, UNASKED_SINCE};
+use starling_types::{Bucket, NodeId};
 
 /// The timeout for a candidate to describe itself.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -78,20 +78,13 @@ impl Topology {
     pub async fn patch_cluster(&self, patch: ClusterPatch) -> Result<(), TopologyError> {
         let Some(is_on) = patch.declared_only else { return Ok(()) };
         let layout = self.layout.serving()?;
-        let state = &layout.state;
-        if is_on && state.features.level() < DROPS_SINCE {
-            return Err(TopologyError::LevelTooLow("a cluster can be declared_only".into()));
-        }
-        if state.features.level() >= DROPS_SINCE {
-            self.register
-                .edit(|features| {
-                    features.set_declared_only(is_on);
-                    Ok(())
-                })
-                .await?;
-        }
-        if is_on && state.features.level() >= UNASKED_SINCE && layout.others().all(|it| it.is_up())
-        {
+        self.register
+            .edit(|features| {
+                features.set_declared_only(is_on);
+                Ok(())
+            })
+            .await?;
+        if is_on && layout.others().all(|it| it.is_up()) {
             // From then on, buckets can be set up while nodes are down.
             let is_listed = |_: &_| {
                 let layout = self.layout.get();
@@ -122,9 +115,7 @@ impl Topology {
 
     /// Notes that a complete backup has just ended.
     pub async fn note_backup(&self) -> Result<(), TopologyError> {
-        if self.layout.serving()?.state.features.level() < DROPS_SINCE {
-            return Err(TopologyError::LevelTooLow("the cluster knows its last backup".into()));
-        }
+        self.layout.serving()?;
         let now_ms = self.runtime.agreed_ms();
         self.register
             .edit(|features| {
@@ -140,9 +131,6 @@ impl Topology {
         buckets: Option<BTreeSet<Bucket>>,
     ) -> Result<(), TopologyError> {
         let layout = self.layout.serving()?;
-        if layout.state.features.level() < HISTORY_AGES_SINCE {
-            return Err(TopologyError::LevelTooLow("the cluster watches histories".into()));
-        }
         let wanted = |features: &Features| {
             let mut all =
                 buckets.as_ref().map_or_else(BTreeSet::new, |new| new | &features.histories());

@@ -6,13 +6,9 @@
 //!   ─▶ every node promises it: its directory is closed to older releases (`disk/releases.rs`)
 //!   ─▶ the voters decide a state with that level
 //! ```
-//!
-//! A cluster that never ran an older release needs no downgrade path. It raises its level as soon as it has formed,
-//! before it reports ready.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -31,8 +27,7 @@ use crate::runtime::instruments::PlantedBug;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::view::UpgradeView;
 use starling_peer::messages::{Abilities, Answer, Refusal, Reply, Request, UpgradeAsk};
-use starling_protocol::bearer::AdminToken;
-use starling_protocol::cluster::{ChangeError, raised, with_admins};
+use starling_protocol::cluster::{ChangeError, raised};
 use starling_types::{AuthMode, FeatureLevel, GUARD_SINCE, NodeId};
 
 /// How often the first voters ask all nodes what they support, while the level could be higher.
@@ -41,13 +36,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// How long a node has to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a new cluster tries to raise its level before it reports ready anyway.
-const SET_UP_WITHIN: Duration = Duration::from_secs(10);
-
-/// The delay between a new cluster's attempts to raise its level, for each [`SET_UP_NODES`] of its nodes.
-const SET_UP_EVERY: Duration = Duration::from_millis(50);
-const SET_UP_NODES: u32 = 8;
-
 /// The maximum number of attempts in `finish` while the epoch keeps changing.
 const FINISH_ATTEMPTS: usize = 8;
 
@@ -55,7 +43,7 @@ const FINISH_ATTEMPTS: usize = 8;
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum ReportedSupport {
     Supports(Abilities),
-    /// The node's release does not know the request.
+    /// The node's release can't work with this one.
     Old,
     /// The node enforces tokens, and has exchanged no proofs with these members.
     Unproven(Vec<NodeId>),
@@ -103,8 +91,6 @@ pub struct Upgrades {
     peers: Arc<Peers>,
     register: Arc<Register>,
     reported: Mutex<BTreeMap<NodeId, ReportedSupport>>,
-    is_setting_up: AtomicBool,
-    set_up_ended: OnceLock<Instant>,
 }
 
 struct UpgradeRounds(Arc<Upgrades>);
@@ -129,17 +115,7 @@ impl Upgrades {
     pub fn new(parts: &CoreParts, register: &Arc<Register>) -> Self {
         let CoreParts { runtime, layout, disk, peers, .. } = parts.clone();
         let (register, reported) = (Arc::clone(register), Mutex::default());
-        let is_setting_up = AtomicBool::new(false);
-        Self {
-            runtime,
-            layout,
-            disk,
-            peers,
-            register,
-            reported,
-            is_setting_up,
-            set_up_ended: OnceLock::new(),
-        }
+        Self { runtime, layout, disk, peers, register, reported }
     }
 
     /// Watches for the time to raise the level, until the node stops.
@@ -165,19 +141,12 @@ impl Upgrades {
             })?;
         }
         let promised = directory.promised_level().await.map_err(|_| Refusal::StoreFailed)?;
-        let founded = match self.layout.get().map(|layout| layout.state.cluster) {
-            Some(cluster) => directory.has_founded(cluster).await,
-            None if ask == UpgradeAsk::Introduce => Ok(false),
-            None => return Err(Refusal::NotServing),
-        };
-        let founded = founded.map_err(|_| Refusal::StoreFailed)?;
-        let upgraded = self.runtime.opened.upgraded.ok_or(Refusal::NotServing)?;
         Ok(Answer::Upgrade(Box::new(Abilities {
             release: self.runtime.release.version.into(),
             level: self.runtime.release.level,
             promised,
-            upgraded_ms: self.runtime.time().age_ms(upgraded.since_ms),
-            is_first: upgraded.is_first && founded,
+            upgraded_ms: self.runtime.time().age_ms(self.runtime.opened.upgraded.since_ms),
+            is_first: false,
             admin: self.runtime.admin.as_ref().map(|file| file.token()),
         })))
     }
@@ -190,60 +159,6 @@ impl Upgrades {
         }
         let unproven = self.peers.unproven(&layout);
         if unproven.is_empty() { Ok(()) } else { Err(Refusal::MembersUnproven(unproven)) }
-    }
-
-    /// Whether this cluster has just formed, and has not raised its feature level yet.
-    pub fn is_setting_up(&self) -> bool {
-        self.is_setting_up.load(Ordering::Acquire)
-    }
-
-    /// Whether the cluster was still being set up at `moment` or later.
-    pub fn was_setting_up(&self, moment: Instant) -> bool {
-        self.is_setting_up()
-            || self.set_up_ended.get().is_some_and(|ended| moment < *ended)
-            || self.layout.get().is_some_and(|layout| self.lacks_first_level(&layout))
-    }
-
-    /// Whether a cluster without a known older release has yet to raise its level. That outlasts [`Self::set_up`] if a
-    /// founder stops early.
-    fn lacks_first_level(&self, layout: &Layout) -> bool {
-        let is_new = |reported: &ReportedSupport| match reported {
-            ReportedSupport::Supports(abilities) => abilities.is_first,
-            ReportedSupport::Old => false,
-            ReportedSupport::Unproven(_) | ReportedSupport::Nothing => true,
-        };
-        layout.state.features.level() == FeatureLevel::default()
-            && layout.state.layout_version.get() == 1
-            && self.runtime.opened.upgraded.is_some_and(|upgraded| upgraded.is_first)
-            && self.reported.lock().values().all(is_new)
-    }
-
-    /// Keeps the node from reporting ready until [`Upgrades::set_up`] is done.
-    pub fn begin_set_up(&self) {
-        self.is_setting_up.store(true, Ordering::Relaxed);
-    }
-
-    /// Raises the level of a cluster that has just formed. Gives up if a node may need to downgrade, or stays silent
-    /// for too long.
-    pub async fn set_up(self: &Arc<Self>) {
-        let nodes = self.layout.get().map_or(1, |layout| layout.peers.len()) as u32;
-        let attempts = async {
-            while let Err(obstacle) = self.go_on().await
-                && !matches!(obstacle, Obstacle::Old(..) | Obstacle::Hold(_))
-                && !self.runtime.phase.borrow().is_over()
-            {
-                sleep(SET_UP_EVERY * nodes.div_ceil(SET_UP_NODES)).await;
-            }
-            // On a busy machine, a slow start can look like a pause of the process. The node then refuses forwarded
-            // writes for a moment. Two conditional writes could then be checked on different replicas, and both
-            // succeed. So wait until that moment is over.
-            while self.runtime.was_paused() && !self.runtime.phase.borrow().is_over() {
-                sleep(SET_UP_EVERY).await;
-            }
-        };
-        drop(timeout(SET_UP_WITHIN + SET_UP_EVERY * nodes, attempts).await);
-        self.set_up_ended.get_or_init(Instant::now);
-        self.is_setting_up.store(false, Ordering::Release);
     }
 
     /// Updates [`Self::view`] for an operator, on a node that does not ask regularly.
@@ -394,13 +309,13 @@ impl Upgrades {
             ReportedSupport::Supports(abilities) => Some(abilities),
             _ => None,
         });
-        let (mut latest, mut is_first, mut is_promised) = (Duration::MAX, true, false);
+        let mut latest = Duration::MAX;
+        let mut is_promised = false;
         for abilities in abilities {
             latest = latest.min(Duration::from_millis(abilities.upgraded_ms));
-            is_first &= abilities.is_first;
             is_promised |= abilities.promised >= level;
         }
-        if is_first || is_promised {
+        if is_promised {
             return Duration::ZERO;
         }
         self.runtime.settings.upgrade_hold.saturating_sub(latest)
@@ -436,15 +351,9 @@ impl Upgrades {
             Err(PeerFailure::Refused(Refusal::MembersUnproven(members))) => {
                 ReportedSupport::Unproven(members)
             }
-            _ if self.is_old(peer) => ReportedSupport::Old,
+            Err(failure) if failure.is_for_version() => ReportedSupport::Old,
             _ => ReportedSupport::Nothing,
         }
-    }
-
-    /// Whether a peer's release predates the upgrade request.
-    fn is_old(&self, peer: &Peer) -> bool {
-        let needed = FeatureLevel::new(1).message_version();
-        self.peers.transport.version(&peer.address()) < needed
     }
 
     /// Asks all nodes to promise a level, and then proposes a cluster state with that level.
@@ -461,14 +370,7 @@ impl Upgrades {
         if !others.is_empty() && !is_hasty {
             return Err(Obstacle::Silent(others));
         }
-        let admin = |(id, reported): (&NodeId, &ReportedSupport)| match reported {
-            ReportedSupport::Supports(abilities) => {
-                abilities.admin.map(|admin| (id.clone(), admin))
-            }
-            _ => None,
-        };
-        let admins: BTreeMap<NodeId, AdminToken> = reported.iter().filter_map(admin).collect();
-        let (at, now_ms) = (layout.stamp, self.runtime.agreed_ms());
+        let at = layout.stamp;
         let proposed = self.register.propose(|state| {
             // Another node may have joined since the promises were collected.
             if state.stamp() != at {
@@ -477,7 +379,7 @@ impl Upgrades {
             let mut next = raised(state, level)?;
             // In the same epoch, so that no new node finds the level without the `auth` that it has to inherit.
             next.features.set_guard(self.peers.tightened_guard(layout));
-            Ok(with_admins(next, &admins, now_ms))
+            Ok(next)
         });
         match proposed.await {
             Ok(state) => {

@@ -11,7 +11,7 @@ use crate::layout::{Layout, Peer};
 use crate::peers::Peers;
 use starling_peer::messages::{Answer, BucketCensus, Request};
 use starling_protocol::operation::OperationError;
-use starling_types::{Bucket, CENSUS_SINCE, FREEING_SINCE, NodeId, ReplicationFactor, VnodeId};
+use starling_types::{Bucket, NodeId, ReplicationFactor, VnodeId};
 
 /// How long a node may count.
 const COUNT_WITHIN: Duration = Duration::from_secs(30);
@@ -23,9 +23,6 @@ pub(crate) async fn count_keys(
     layout: &Layout,
 ) -> Result<BTreeMap<Bucket, BucketCensus>, OperationError> {
     let state = &layout.state;
-    if state.features.level() < CENSUS_SINCE {
-        return Err(OperationError::LevelTooLow("all buckets can be listed".into()));
-    }
     let tables = ReplicationFactor::all().filter(|n| state.table(*n).is_some());
     let of = |table| state.partitions.iter().map(move |partition| VnodeId { table, partition });
     let mut left: Vec<VnodeId> = tables.flat_map(of).collect();
@@ -57,17 +54,10 @@ async fn count_on(
     peer: &Arc<Peer>,
     vnodes: Vec<VnodeId>,
 ) -> Option<Vec<(Bucket, BucketCensus)>> {
-    let request = if layout.state.features.level() >= FREEING_SINCE {
-        Request::CensusWithExpired(vnodes)
-    } else {
-        Request::Census(vnodes)
-    };
+    let request = Request::Census(vnodes);
     let deadline = Instant::now() + COUNT_WITHIN;
     match peers.call_until_stop(&layout.stamp, peer, request, deadline).await.ok()? {
-        Answer::CensusWithExpired(counts) => Some(counts),
-        Answer::Census(counts) => {
-            Some(counts.into_iter().map(|(bucket, count)| (bucket, count.into())).collect())
-        }
+        Answer::Census(counts) => Some(counts),
         _ => None,
     }
 }

@@ -3,8 +3,10 @@
 use bytes::Bytes;
 
 use crate::peers::calls::PeerFailure;
+use crate::reach::CallAnswer;
 use crate::reach::Question;
-use starling_peer::messages::{Answer, Carried, KeyAsk, Part, Request};
+use starling_peer::messages::KeyAnswer;
+use starling_peer::messages::{Carried, KeyAsk, Part, Request};
 use starling_protocol::causality::{
     BodyLengths, Context, Entry, Liveness, Record, Summary, Survivors, decode_summary,
     encode_summary,
@@ -26,7 +28,7 @@ pub(super) trait Fetched: Mergeable + Default + Send {
     /// The request for one replica. With `hinted`, a fallback is asked for the hints that it keeps.
     fn request(subject: &Self::Subject, vnode: VnodeId, want: Want, hinted: bool) -> Question;
 
-    fn parse(subject: &Self::Subject, answer: Answer) -> Result<Self, PeerFailure>;
+    fn parse(subject: &Self::Subject, answer: CallAnswer) -> Result<Self, PeerFailure>;
 
     /// The record to send to a stale replica; `None` if this type can't repair.
     fn repair(&self, _subject: &Self::Subject) -> Option<(KeyPath, Carried)> {
@@ -48,7 +50,7 @@ fn read(path: &KeyPath, vnode: VnodeId, (want, part): (Want, Part), hinted: bool
     let part = if want == Want::Full { part } else { Part::Digest };
     let (path, table) = (path.clone(), vnode.table);
     match hinted {
-        true => Request::Read { path, table, part, hinted }.into(),
+        true => Request::ReadHints { path, table, part, hinted }.into(),
         false => KeyAsk::Read { path, table, part }.into(),
     }
 }
@@ -95,8 +97,10 @@ impl Fetched for ReadRecord {
         read(path, vnode, (want, Part::Record), hinted)
     }
 
-    fn parse(_: &KeyPath, answer: Answer) -> Result<Self, PeerFailure> {
-        let Answer::Record(bytes, purge) = answer else { return Err(PeerFailure::WrongAnswer) };
+    fn parse(_: &KeyPath, answer: CallAnswer) -> Result<Self, PeerFailure> {
+        let CallAnswer::Key(KeyAnswer::Record(bytes, purge)) = answer else {
+            return Err(PeerFailure::WrongAnswer);
+        };
         Ok(Self { record: decoded(bytes)?, purge })
     }
 
@@ -146,8 +150,10 @@ impl Fetched for ReadOutline {
         read(path, vnode, (want, Part::Outline), hinted)
     }
 
-    fn parse(_: &KeyPath, answer: Answer) -> Result<Self, PeerFailure> {
-        let Answer::Outline(found) = answer else { return Err(PeerFailure::WrongAnswer) };
+    fn parse(_: &KeyPath, answer: CallAnswer) -> Result<Self, PeerFailure> {
+        let CallAnswer::Key(KeyAnswer::Outline(found)) = answer else {
+            return Err(PeerFailure::WrongAnswer);
+        };
         let (bytes, lengths) = found.unzip();
         Ok(Self { record: decoded(bytes)?, lengths: lengths.unwrap_or_default() })
     }
@@ -169,8 +175,10 @@ impl Fetched for Summary {
         read(path, vnode, (want, Part::Heads), hinted)
     }
 
-    fn parse(_: &KeyPath, answer: Answer) -> Result<Self, PeerFailure> {
-        let Answer::Heads(heads) = answer else { return Err(PeerFailure::WrongAnswer) };
+    fn parse(_: &KeyPath, answer: CallAnswer) -> Result<Self, PeerFailure> {
+        let CallAnswer::Key(KeyAnswer::Heads(heads)) = answer else {
+            return Err(PeerFailure::WrongAnswer);
+        };
         summary_of(heads).ok_or(PeerFailure::WrongAnswer)
     }
 

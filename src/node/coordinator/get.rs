@@ -195,7 +195,7 @@ impl Coordinator {
         // A GET that has waited for memory needs a large record, and goes alone. One that stays on this node has no
         // message to share, and would only wait behind other tasks.
         let (scope, may_share) = (Scope::present(), share.is_empty() && plan.asks_peers());
-        let found = match may_share && self.reads.takes(&self.runtime, layout, &scope) {
+        let found = match may_share && self.reads.takes(&self.runtime, &scope) {
             true => {
                 let found;
                 (found, *share) = self.read_gathered((get, scope), terms, plan).await;
@@ -250,9 +250,7 @@ impl Coordinator {
         }
         let mut set = layout.replica_set(&get.path);
         let bounded = self.level_within_bound(staleness);
-        if bounded.is_some() {
-            layout.require_sessions()?;
-        } else if get.terms.sloppy.unwrap_or(bucket.sloppy) {
+        if bounded.is_none() && get.terms.sloppy.unwrap_or(bucket.sloppy) {
             set = layout.with_stand_ins(&set);
         }
         let level = instead.or(bounded).or(get.terms.level).unwrap_or(bucket.r);

@@ -11,12 +11,10 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use crate::layout::Layout;
 use crate::peers::calls::CallOptions;
 use crate::runtime::Runtime;
 use crate::runtime::instruments::PlantedBug;
 use starling_telemetry::Scope;
-use starling_types::BUNDLES_SINCE;
 
 /// The most bytes that are gathered into one bundle. A larger one saves no more, and each of its steps would keep the
 /// thread from other requests for long.
@@ -66,11 +64,11 @@ struct OpenBundle<B> {
 impl<B: Gathered> Inbox<B> {
     /// Whether a request goes through the inbox. A traced one does not, so that its trace has its calls. Nor does one
     /// that is unlikely to find others there.
-    pub fn takes(&self, runtime: &Runtime, layout: &Layout, scope: &Scope) -> bool {
+    pub fn takes(&self, runtime: &Runtime, scope: &Scope) -> bool {
         let expects_others = self.0.was_shared.load(Ordering::Relaxed)
             || runtime.clients.are_several()
             || runtime.instruments.gathers_long();
-        expects_others && layout.state.features.level() >= BUNDLES_SINCE && !scope.is_traced()
+        expects_others && !scope.is_traced()
     }
 
     pub fn add(&self, runtime: &Runtime, mut bundle: B) {

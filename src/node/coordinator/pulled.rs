@@ -11,8 +11,10 @@ use tokio::time::Instant;
 use crate::coordinator::{Coordinator, FAIL_OVER_AFTER};
 use crate::layout::{Layout, ReplicaSet};
 use crate::peers::calls::{CallOptions, PeerFailure};
+use crate::reach::CallAnswer;
 use crate::reach::Calls;
-use starling_peer::messages::{Answer, Carried, KeyAsk, Part, Refusal};
+use starling_peer::messages::KeyAnswer;
+use starling_peer::messages::{Carried, KeyAsk, Part, Refusal};
 use starling_protocol::quorum::{Places, Quorum, ReplicaIndex};
 use starling_types::{KeyPath, Level, PurgeNumber, VnodeId};
 
@@ -104,7 +106,8 @@ impl Coordinator {
         while open > 0
             && let Some(((index, replica, digest), answer)) = calls.next_until(until).await
         {
-            let has_record = matches!(answer, Ok(Answer::Digest(held)) if held == digest);
+            let has_record =
+                matches!(answer, Ok(CallAnswer::Key(KeyAnswer::Digest(held))) if held == digest);
             open -= usize::from(keys[index].count(replica, has_record));
         }
         keys.into_iter().filter(|key| !key.is_met()).map(|key| key.path).collect()
@@ -154,7 +157,9 @@ impl Coordinator {
             && let Some(((index, replica), answer)) = calls.next_until(terms.deadline).await
         {
             let key = &mut keys[index];
-            open -= usize::from(key.count(replica, matches!(answer, Ok(Answer::Merged(_)))));
+            open -= usize::from(
+                key.count(replica, matches!(answer, Ok(CallAnswer::Key(KeyAnswer::Merged)))),
+            );
             match answer {
                 Ok(_) => {}
                 Err(PeerFailure::Refused(Refusal::StalePurge(number))) => {

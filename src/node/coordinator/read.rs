@@ -17,9 +17,11 @@ use crate::coordinator::{Coordinator, FAIL_OVER_AFTER, Reports, refuse_unavailab
 use crate::layout::ReplicaSet;
 use crate::memory::Growing;
 use crate::peers::calls::{CallOptions, PeerFailure};
+use crate::reach::CallAnswer;
 use crate::reach::{Answered, Calls, Question};
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::{Answer, DiskRoom, KeyAsk, Refusal, Resource};
+use starling_peer::messages::KeyAnswer;
+use starling_peer::messages::{DiskRoom, KeyAsk, Refusal, Resource};
 use starling_protocol::operation::{OperationError, Reached, ReplicaOutcome};
 use starling_protocol::quorum::{
     Finished, Get, GetCommand, GetPlan, Places, Quorum, RepairMode, ReplicaAnswer, ReplicaIndex,
@@ -445,7 +447,7 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         match (purpose, answer) {
             (Purpose::Repair, answer) => {
                 let commands = match answer {
-                    Ok(Answer::Merged(_)) => reading.core.repaired(replica),
+                    Ok(CallAnswer::Key(KeyAnswer::Merged)) => reading.core.repaired(replica),
                     other => {
                         let failure = other.err().unwrap_or(PeerFailure::WrongAnswer);
                         reading.is_overtaken |=
@@ -459,7 +461,7 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
                 };
                 self.carry_out(index, commands);
             }
-            (Purpose::Ask(Want::Digest), Ok(Answer::Digest(digest))) => {
+            (Purpose::Ask(Want::Digest), Ok(CallAnswer::Key(KeyAnswer::Digest(digest)))) => {
                 self.count(index, replica, Ok(ReplicaAnswer::Digest(digest)));
             }
             (_, answer) => {

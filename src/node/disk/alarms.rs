@@ -6,24 +6,15 @@ use super::Disk;
 use super::directory::DirectoryError;
 use starling_storage::schema::MetaKey;
 use starling_storage::{Batch, CommitError, Space, Syncing};
-use starling_types::{FeatureLevel, LARGE_NODES_SINCE};
 
 /// The kinds whose harm stays, although no later event raises them again.
 pub const LASTING_ALARMS: [&str; 3] = ["lost-deletions", "lost-hints", "sole-copy-restored"];
 
 impl Disk {
-    /// Raises one of the [`LASTING_ALARMS`], and stores it from feature level 4 on; fsynced. Call this only before the
-    /// node serves.
-    pub async fn lasting_alarm(
-        &self,
-        kind: &'static str,
-        level: FeatureLevel,
-    ) -> Result<(), CommitError> {
+    /// Raises one of the [`LASTING_ALARMS`], and stores it; fsynced. Call this only before the node serves.
+    pub async fn lasting_alarm(&self, kind: &'static str) -> Result<(), CommitError> {
         debug_assert!(LASTING_ALARMS.contains(&kind));
         self.runtime.metrics.alarm(kind);
-        if level < LARGE_NODES_SINCE {
-            return Ok(());
-        }
         let raised = LASTING_ALARMS.into_iter().filter(|it| self.runtime.metrics.alarms(it) > 0);
         self.directory().write(MetaKey::Alarms, &BTreeSet::from_iter(raised)).await
     }

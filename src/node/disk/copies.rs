@@ -2,11 +2,12 @@
 //! stored from feature level 4 on.
 
 use super::directory::{Directory, DirectoryError, put};
+use super::legacy;
 use crate::runtime::copied_in::CopiedIn;
 use starling_protocol::cluster::{ClusterState, StateStamp};
 use starling_storage::schema::MetaKey;
 use starling_storage::{Batch, CommitError, Space, Syncing};
-use starling_types::{LARGE_NODES_SINCE, PurgeNumber, VnodeId};
+use starling_types::{PurgeNumber, VnodeId};
 
 impl Directory<'_> {
     /// The end of the last start that a majority has accepted. The stored `state` and date can be later: a start stores
@@ -19,7 +20,7 @@ impl Directory<'_> {
             return Ok(Some(noted));
         }
         let written_ms = self.written_ms().await?;
-        let state = state.filter(|state| state.features.level() >= LARGE_NODES_SINCE);
+        let state = state.filter(|state| legacy::has_fences(state));
         Ok(state.map(|state| CopiedIn::new(state, written_ms)))
     }
 

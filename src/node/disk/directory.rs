@@ -15,9 +15,7 @@ use starling_storage::schema::{FORMAT, MetaKey};
 use starling_storage::{
     Batch, CommitError, Durability, ReadError, ScanLimit, Space, Store, Syncing, frame,
 };
-use starling_types::{
-    BootNumber, ClusterId, DataIncarnation, FeatureLevel, NodeId, PartitionId, Release,
-};
+use starling_types::{BootNumber, ClusterId, DataIncarnation, NodeId, PartitionId, Release};
 
 /// The format of every value here.
 pub(super) const META_FORMAT: u8 = 1;
@@ -155,7 +153,7 @@ impl<'a> Directory<'a> {
             recovery: self.read(&MetaKey::Recovery).await?,
             recovered: self.read(&MetaKey::Recovered).await?,
             actor_era: self.read(&MetaKey::ActorEra).await?.unwrap_or_default(),
-            upgraded: (release.level > FeatureLevel::default()).then_some(upgraded),
+            upgraded,
             lineage,
             peers: self.peer_notes().await?,
             renewal: self.renewal().await?,
@@ -167,10 +165,8 @@ impl<'a> Directory<'a> {
         let mut batch = Batch::default();
         batch.delete(Space::Meta, MetaKey::CleanStop);
         put(&mut batch, MetaKey::Boot, &opened.boot);
-        if let Some(upgraded) = &opened.upgraded {
-            put(&mut batch, MetaKey::Upgraded, upgraded);
-            put(&mut batch, MetaKey::Lineage, &opened.lineage);
-        }
+        put(&mut batch, MetaKey::Upgraded, &opened.upgraded);
+        put(&mut batch, MetaKey::Lineage, &opened.lineage);
         if opened.is_new {
             put(&mut batch, MetaKey::Format, &FORMAT);
             put(&mut batch, MetaKey::Identity, &opened.identity);

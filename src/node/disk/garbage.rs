@@ -8,7 +8,6 @@ use super::Disk;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_storage::CommitError;
 use starling_storage::schema::MetaKey;
-use starling_types::FREEING_SINCE;
 
 const STORE_EVERY: Duration = Duration::from_secs(5);
 
@@ -47,10 +46,7 @@ impl Disk {
     pub async fn store_garbage_count(&self) -> Result<(), CommitError> {
         let bytes = self.store.garbage_bytes();
         let change_bytes = bytes.abs_diff(self.stored_garbage_bytes.load(Ordering::Relaxed));
-        if change_bytes >= LEAST_CHANGE_BYTES
-            && self.store.required() >= FREEING_SINCE
-            && self.has_reserve()
-        {
+        if change_bytes >= LEAST_CHANGE_BYTES && self.has_reserve() {
             self.directory().write(MetaKey::Garbage, &bytes).await?;
             self.stored_garbage_bytes.store(bytes, Ordering::Relaxed);
         }

@@ -8,6 +8,7 @@ mod deleted_runs;
 pub mod directory;
 pub mod files;
 mod garbage;
+mod legacy;
 pub mod prefetch;
 pub mod releases;
 mod renewal;

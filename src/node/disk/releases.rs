@@ -9,7 +9,7 @@ use super::directory::{Directory, DirectoryError};
 use crate::runtime::opened::{Boot, Upgraded};
 use starling_storage::CommitError;
 use starling_storage::schema::{FORMAT, MetaKey};
-use starling_types::{BootNumber, ClusterId, FeatureLevel, Release};
+use starling_types::{BootNumber, FeatureLevel, Release};
 
 /// The format of a directory that has promised this level.
 const fn format_of(level: FeatureLevel) -> u32 {
@@ -53,16 +53,11 @@ impl Directory<'_> {
     /// Locks out all releases that do not support this level; fsynced. Must be called before any data of that level is
     /// stored.
     pub(crate) async fn promise_level(self, level: FeatureLevel) -> Result<(), CommitError> {
-        if level == FeatureLevel::default() || self.format_level().await.is_ok_and(|l| l >= level) {
+        if self.format_level().await.is_ok_and(|l| l >= level) {
             return Ok(());
         }
         self.store.require(level).await?;
         self.write(MetaKey::Format, &format_of(level)).await
-    }
-
-    /// Whether this node was among the founders of a cluster.
-    pub(crate) async fn has_founded(self, cluster: ClusterId) -> Result<bool, DirectoryError> {
-        Ok(self.read::<ClusterId>(&MetaKey::Formation).await? == Some(cluster))
     }
 }
 
@@ -73,7 +68,7 @@ mod tests {
     use starling_storage::{Durability, MemoryStore};
     use starling_types::NodeId;
 
-    async fn start(store: &MemoryStore, release: Release, now_ms: u64) -> Option<Upgraded> {
+    async fn start(store: &MemoryStore, release: Release, now_ms: u64) -> Upgraded {
         let (id, random) = (NodeId::new("a").expect("valid"), Randomness::from_seed(7));
         let directory = Directory::new(store);
         let opened = directory.open(&id, Durability::Sync, &random, (release, now_ms)).await;
@@ -85,24 +80,23 @@ mod tests {
     #[tokio::test]
     async fn a_directory_remembers_since_when_no_older_release_has_opened_it() {
         let store = MemoryStore::new(Durability::Sync);
-        let seen = |upgraded: Option<Upgraded>| upgraded.map(|it| (it.since_ms, it.is_first));
-        assert_eq!(seen(start(&store, Release::THIS, 5).await), Some((5, true)));
-        assert_eq!(seen(start(&store, Release::THIS, 6).await), Some((5, true)));
-        assert_eq!(seen(start(&store, Release::FIRST, 7).await), None);
-        assert_eq!(seen(start(&store, Release::THIS, 8).await), Some((8, false)));
-        assert_eq!(seen(start(&store, Release::THIS, 9).await), Some((8, false)));
+        assert_eq!(start(&store, Release::THIS, 5).await.since_ms, 5);
+        assert_eq!(start(&store, Release::THIS, 6).await.since_ms, 5);
+        start(&store, Release::PREVIOUS, 7).await;
+        assert_eq!(start(&store, Release::THIS, 8).await.since_ms, 8);
+        assert_eq!(start(&store, Release::THIS, 9).await.since_ms, 8);
     }
 
     #[tokio::test]
     async fn promising_a_feature_level_prevents_a_downgrade() {
         let store = MemoryStore::new(Durability::Sync);
-        start(&store, Release::FIRST, 1).await;
+        start(&store, Release::PREVIOUS, 1).await;
         let directory = Directory::new(&store);
-        assert!(directory.check_format(Release::FIRST).await.is_ok());
+        assert!(directory.check_format(Release::PREVIOUS).await.is_ok());
         directory.promise_level(Release::THIS.level).await.expect("it is kept");
         assert_eq!(directory.promised_level().await.expect("it is read"), Release::THIS.level);
         assert!(directory.check_format(Release::THIS).await.is_ok());
-        let refused = directory.check_format(Release::FIRST).await;
+        let refused = directory.check_format(Release::PREVIOUS).await;
         assert!(matches!(refused, Err(DirectoryError::NewerFormat { .. })));
     }
 }

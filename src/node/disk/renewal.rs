@@ -7,7 +7,7 @@ use starling_protocol::cluster::ClusterState;
 use starling_protocol::cluster::renewal::{CopiedFolder, NewCluster, Renewal};
 use starling_storage::schema::{MetaKey, parse_record_key, vnode_range};
 use starling_storage::{Batch, CommitError, KeyRange, ReadError, Space, Syncing};
-use starling_types::{DataIncarnation, NodeId, Release, STARTS_SINCE, VnodeId};
+use starling_types::{DataIncarnation, NodeId, Release, VnodeId};
 
 impl Directory<'_> {
     /// Prepares the directory for a new cluster, in one fsynced batch. A repeated call with the same cluster name only
@@ -35,7 +35,7 @@ impl Directory<'_> {
         let mut batch = Batch::default();
         if folder.is_some() {
             // An older release would form an ordinary cluster, and drop the records.
-            self.promise_level(STARTS_SINCE).await?;
+            self.promise_level(Release::claimed().level).await?;
             self.forget_cluster(&mut batch).await?;
         }
         if identity.is_some() && folder.is_some() {

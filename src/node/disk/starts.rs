@@ -4,20 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::directory::{Directory, DirectoryError, HISTORY, put};
+use super::directory::{Directory, DirectoryError, HISTORY};
 use crate::runtime::opened::{Boot, Lineage, PeerNote};
 use crate::runtime::seams::Randomness;
-use starling_peer::messages::{Mark, PastBoot};
+use starling_peer::messages::Mark;
+use starling_storage::CommitError;
 use starling_storage::schema::MetaKey;
-use starling_storage::{Batch, CommitError, Space, Syncing};
 use starling_types::BootNumber;
-
-/// A peer's starts, in the format of release 0.2.0.
-#[derive(Serialize, Deserialize)]
-struct PeerBoot {
-    last: PastBoot,
-    before: Option<PastBoot>,
-}
 
 /// The value of [`MetaKey::PeerNotes`].
 #[derive(Serialize, Deserialize)]
@@ -61,22 +54,10 @@ impl Directory<'_> {
 
     /// Loads this node's knowledge of its peers' boots, sorted by their data directory ids.
     pub(super) async fn peer_notes(self) -> Result<Vec<PeerNote>, DirectoryError> {
-        let mut notes = Vec::new();
-        match self.read::<PeerNotes>(&MetaKey::PeerNotes).await? {
-            Some(kept) => notes = kept.notes,
-            None => {
-                let boots =
-                    self.store.scan_each(Space::Meta, vec![MetaKey::peer_boots()], 1).await?;
-                for key in boots.iter().flatten().filter_map(|(key, _)| MetaKey::from_bytes(key)) {
-                    let boot = self.read::<PeerBoot>(&key).await?;
-                    if let (MetaKey::PeerBoot(node, disk), Some(PeerBoot { last, before })) =
-                        (key, boot)
-                    {
-                        notes.push(PeerNote { before, ..PeerNote::new(node, disk, last) });
-                    }
-                }
-            }
-        }
+        let notes = match self.read::<PeerNotes>(&MetaKey::PeerNotes).await? {
+            Some(kept) => kept.notes,
+            None => self.peer_boots().await?,
+        };
         let sorted: BTreeMap<_, _> =
             notes.into_iter().map(|note| (note.incarnation, note)).collect();
         Ok(sorted.into_values().collect())
@@ -95,15 +76,5 @@ impl Directory<'_> {
     ) -> Result<(), CommitError> {
         self.write(MetaKey::PeerNotes, &PeerNotes { written_ms: now_ms, notes: notes.to_vec() })
             .await
-    }
-
-    /// Stores the starts of the peers as release 0.2.0 reads them; fsynced.
-    pub(crate) async fn keep_peer_boots(self, notes: &[PeerNote]) -> Result<(), CommitError> {
-        let mut batch = Batch::default();
-        for note in notes {
-            let boot = PeerBoot { last: note.mark.start, before: note.before };
-            put(&mut batch, MetaKey::PeerBoot(note.node.clone(), note.incarnation), &boot);
-        }
-        self.store.commit(batch, Syncing::Always).await
     }
 }

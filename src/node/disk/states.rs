@@ -1,26 +1,18 @@
 //! Stores the cluster state, and this node's vote on the next one (correctness, section 7, rules 3, 6 and 20).
 //!
-//! A state with many buckets is large. So from feature level 4 on, a node stores a whole state only now and then. In
+//! A state with many buckets is large. So a node stores a whole state only now and then. In
 //! between, it stores one delta from that whole state to the latest.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use serde::Deserialize;
 
 use super::directory::{Directory, DirectoryError, META_FORMAT, put};
+use super::legacy::{EarlierAcceptor, FormedState};
 use starling_peer::messages::Recovery;
 use starling_protocol::cluster::register::{Acceptor, Ballot};
-use starling_protocol::cluster::{
-    ClusterNode, ClusterState, Features, StampedState, StateDelta, StateStamp,
-};
-use starling_protocol::ring::Table;
+use starling_protocol::cluster::{ClusterState, StampedState, StateDelta, StateStamp};
 use starling_storage::frame::{self, FrameError};
 use starling_storage::schema::MetaKey;
 use starling_storage::{Batch, CommitError, Space, Syncing};
-use starling_types::{
-    ClusterId, Epoch, LayoutVersion, NodeId, PartitionCount, RecoveryNumber, ReplicationFactor,
-};
 
 /// The format of an acceptor that has just accepted a delta: the ballot, and the delta.
 const ACCEPTED_DELTA_FORMAT: u8 = 3;
@@ -34,67 +26,6 @@ const STATE_FORMAT: u8 = 2;
 
 /// The format of an [`Acceptor`]. Format 1 was [`EarlierAcceptor`].
 const REGISTER_FORMAT: u8 = 2;
-
-/// The legacy format of an [`Acceptor`], from releases whose ballots had no `attempt` field.
-#[derive(Deserialize)]
-struct EarlierAcceptor {
-    base: StateStamp,
-    promised: Option<EarlierBallot>,
-    accepted: Option<(EarlierBallot, Box<ClusterState>)>,
-}
-
-#[derive(Deserialize)]
-struct EarlierBallot {
-    round: u64,
-    proposer: NodeId,
-}
-
-impl From<EarlierBallot> for Ballot {
-    fn from(EarlierBallot { round, proposer }: EarlierBallot) -> Self {
-        Self { round, proposer, attempt: 0 }
-    }
-}
-
-impl From<EarlierAcceptor> for Acceptor {
-    fn from(EarlierAcceptor { base, promised, accepted }: EarlierAcceptor) -> Self {
-        let accepted = accepted.map(|(ballot, state)| (ballot.into(), state));
-        Self::restored(base, promised.map(Ballot::from), accepted)
-    }
-}
-
-/// The legacy format of the cluster state, from releases that could not change the ring.
-#[derive(Deserialize)]
-struct FormedState {
-    cluster: ClusterId,
-    recovery: RecoveryNumber,
-    epoch: Epoch,
-    layout_version: LayoutVersion,
-    partitions: PartitionCount,
-    replication_factor: ReplicationFactor,
-    nodes: Vec<ClusterNode>,
-    tables: Vec<Table>,
-}
-
-impl From<FormedState> for ClusterState {
-    fn from(formed: FormedState) -> Self {
-        let FormedState { cluster, recovery, epoch, layout_version, .. } = formed;
-        let FormedState { partitions, replication_factor, nodes, tables, .. } = formed;
-        Self {
-            cluster,
-            recovery,
-            epoch,
-            layout_version,
-            partitions,
-            replication_factor,
-            nodes,
-            tables,
-            buckets: BTreeMap::new(),
-            transition: None,
-            former: Vec::new(),
-            features: Features::default(),
-        }
-    }
-}
 
 /// This process's knowledge of the stored cluster state. The default knows nothing.
 #[derive(Debug, Default)]
@@ -144,7 +75,7 @@ impl Directory<'_> {
         }
         // If the write fails, either state may be on disk.
         let KeptState { mut whole, .. } = std::mem::take(kept);
-        self.promise_level(next.state.features.level()).await?;
+        self.promise_level(next.state.features.needed_level()).await?;
         let delta = whole.as_ref().and_then(|(whole, bytes)| {
             let delta = frame::encode(META_FORMAT, &StateDelta::between(whole, next)?);
             (delta.len().pow(2) <= bytes * GROWTH_BYTES).then_some(delta)
@@ -181,7 +112,7 @@ impl Directory<'_> {
 
     async fn keep_vote(self, acceptor: &Acceptor, encoded: Bytes) -> Result<(), CommitError> {
         if let Some(state) = acceptor.accepted() {
-            self.promise_level(state.features.level()).await?;
+            self.promise_level(state.features.needed_level()).await?;
         }
         let mut batch = Batch::default();
         batch.put(Space::Meta, MetaKey::Register, encoded);
@@ -215,7 +146,7 @@ impl Directory<'_> {
         recovery: &Recovery,
     ) -> Result<(), CommitError> {
         *kept = KeptState::default();
-        self.promise_level(recovery.state.features.level()).await?;
+        self.promise_level(recovery.state.features.needed_level()).await?;
         let mut batch = Batch::default();
         put_whole(&mut batch, &recovery.state);
         put(&mut batch, MetaKey::Recovery, recovery);

@@ -21,7 +21,6 @@ use starling_peer::messages::{CopyCursor, ExactAnswer, ExactAsk, HeldRows};
 use starling_protocol::exact::{MemberId, StateHead};
 use starling_storage::schema::CopyKeys;
 use starling_storage::{Batch, Page, Snapshot, Space, Syncing};
-use starling_types::LARGE_NODES_SINCE;
 
 /// If a receiver makes no progress for this long, the sender releases the snapshot and log entries kept for it. It
 /// waits longer by the time that the copy has taken, up to the second limit.
@@ -224,13 +223,8 @@ impl Exact {
         leader: MemberId,
         keys: CopyKeys,
     ) -> Option<CopyEnd> {
-        let can_go_on = self.layout.level() >= LARGE_NODES_SINCE;
-        let mut batch = Batch::new();
-        if !can_go_on {
-            keys.delete(&mut batch);
-        }
         // The deletion of an earlier attempt may still be queued. Its progress must not outlive its rows.
-        self.disk.commit(batch, Syncing::Always).await.ok()?;
+        self.disk.commit(Batch::new(), Syncing::Always).await.ok()?;
         let applied = || member.view.borrow().head.applied.index;
         let (begin, mut report) =
             (|| CopyProgress { applied: applied(), next: None, bytes: 0 }, None);
@@ -243,7 +237,6 @@ impl Exact {
                 match self.next_page(member, from, keys, cursor).await {
                     Ok(page) => page,
                     Err(NoPage::Unreadable) => return None,
-                    Err(_) if !can_go_on => return None,
                     Err(NoPage::Silent) if from == leader => return Some(CopyEnd::Interrupted),
                     Err(_) => {
                         if has_begun {
@@ -256,7 +249,7 @@ impl Exact {
                 };
             let next = next.map(|next| (from, next));
             progress = CopyProgress { applied: applied(), next, bytes: progress.bytes + bytes };
-            match progress.next.is_some() && can_go_on {
+            match progress.next.is_some() {
                 true => batch.put(Space::Exact, keys.progress(), encode(&progress)),
                 false => batch.delete(Space::Exact, keys.progress()),
             }

@@ -271,7 +271,7 @@ impl MemberDriver {
     /// begun one for this term and minimum revision.
     fn new_era(&self, layout: &Layout) -> Option<NewEra> {
         let runtime = &self.exact.runtime;
-        let least_revision = layout.state.features.orders(&self.running.bucket)?.least_revision;
+        let least_revision = layout.state.features.orders(&self.running.bucket).least_revision;
         let is_begun = self.era == Some((self.member.leads()?, least_revision))
             || (runtime.instruments.has(PlantedBug::EraContinued)
                 && self.member.log().state().era.is_some());

@@ -44,9 +44,7 @@ use starling_protocol::listing::Cursor;
 use starling_protocol::operation::{
     Acks, ExactFailure, OperationError, Reached, ReplicaOutcome, WriteAnswer,
 };
-use starling_types::{
-    Bucket, ERAS_SINCE, GroupId, IndexName, Key, KeyPath, LEADER_COUNTS_SINCE, Level, PartitionId,
-};
+use starling_types::{Bucket, GroupId, IndexName, Key, KeyPath, Level, PartitionId};
 
 /// How soon a wait for changes asks all members again, after one of them has failed.
 const WAIT_AGAIN: Duration = Duration::from_millis(500);
@@ -63,7 +61,7 @@ struct BucketCall<'a> {
     terms: &'a RequestOptions,
     /// Any one member may serve the request: it is a read at level `one`, or with `max_staleness`.
     is_stale: bool,
-    /// The members that took part, as counted by the leader. Not reported below feature level 3.
+    /// The members that took part, as counted by the leader.
     acks: Option<Acks>,
     /// The memory reserved for the values that were read.
     share: Option<Share>,
@@ -92,9 +90,6 @@ impl Exact {
             .id;
         let is_one = |level| level == Level::One || level == Level::Count(NonZeroU8::MIN);
         let is_bounded = terms.freshness.max_staleness_ms.is_some();
-        if is_bounded {
-            layout.require_sessions()?;
-        }
         let is_stale = is_read && (is_bounded || terms.level.is_some_and(is_one));
         if terms.sloppy == Some(true)
             || !(is_stale || terms.level.is_none_or(|it| it == Level::Quorum))
@@ -156,7 +151,6 @@ impl Exact {
         let operations: Vec<KeyOperation> =
             operations.into_iter().map(|it| it.into_key_operation(most_bytes)).collect();
         let edits = EditSources::of(&operations);
-        edits.check_level(call.layout.state.features.level())?;
         let is_read = |operation: &KeyOperation| matches!(operation.action, KeyAction::Get);
         let keys: Vec<(Key, bool)> =
             operations.iter().map(|it| (it.key.clone(), is_read(it))).collect();
@@ -211,7 +205,7 @@ impl Exact {
             Cursor { made_ms: now_ms, partition: PartitionId::new(0), bound }.seal(
                 (selection, None),
                 key,
-                (layout.state.cluster, layout.state.features.level()),
+                layout.state.cluster,
             )
         });
         let shares = call.share.take().into_iter().collect();
@@ -238,11 +232,8 @@ impl Exact {
     ) -> Result<FoundPage, FindError> {
         let terms = RequestOptions { level: None, sloppy: None, ..list.terms.clone() };
         let mut call = self.begin(&list.selection.bucket, &terms, false)?;
-        let asked = if list.is_count && call.layout.state.features.level() >= LEADER_COUNTS_SINCE {
-            QueriedKeys::Counted(range)
-        } else {
-            QueriedKeys::Indexed(range)
-        };
+        let asked =
+            if list.is_count { QueriedKeys::Counted(range) } else { QueriedKeys::Indexed(range) };
         let page = call.query(asked, list.limit, list.with_values).await?;
         let last = match page.index_end {
             Some(IndexPageEnd::Read(last)) => last,
@@ -499,17 +490,17 @@ impl BucketCall<'_> {
         if let ExactAnswer::Stored(_, acks) | ExactAnswer::Confirmed(_, acks) = &answer {
             self.acks = Some(*acks);
         }
-        Ok(answer.without_counts())
+        Ok(match answer {
+            ExactAnswer::Stored(outcome, _) => ExactAnswer::Ended(outcome),
+            other => other,
+        })
     }
 
-    /// Runs a read-only transaction without storing anything. Below feature level 3 it has to go through the log.
+    /// Runs a read-only transaction without storing anything.
     async fn read_together(
         &mut self,
         operations: Vec<KeyOperation>,
     ) -> Result<TransactionEnd, OperationError> {
-        if self.layout.state.features.level() < ERAS_SINCE {
-            return Ok(self.transact(operations, None, None).await?.end);
-        }
         let keys = operations.iter().map(|operation| operation.key.clone()).collect();
         let page = self.query(QueriedKeys::Each(keys), operations.len(), true).await?;
         if page.has_more {

@@ -24,7 +24,7 @@ use starling_protocol::exact::{DiskTag, RequestNumber};
 use starling_protocol::operation::{
     Acks, ExactFailure, OperationError, Reached, ReplicaOutcome, ReplicaReport,
 };
-use starling_types::{Bucket, ERAS_SINCE, GroupId, RequestId};
+use starling_types::{Bucket, GroupId, RequestId};
 
 /// How long a member may be silent before the next one is asked.
 const ASK_NEXT_AFTER: Duration = Duration::from_millis(150);
@@ -148,8 +148,7 @@ impl Exact {
         let is_near = is_stale && self.member(&layout, bucket).is_some();
         let hint = if is_near { Some(self.own_disk()) } else { leader };
         let mut search = LeaderSearch::new(self, bucket, hint, ask.value_bytes());
-        let may_relay = !is_stale && layout.state.features.level() >= ERAS_SINCE;
-        search.next_relay = may_relay.then(Instant::now);
+        search.next_relay = (!is_stale).then(Instant::now);
         let mut open = FuturesUnordered::new();
         while Instant::now() < terms.deadline {
             if Instant::now() >= search.next_call {

@@ -20,7 +20,7 @@ use starling_protocol::exact::{
 };
 use starling_storage::schema::{CopyKeys, MetaKey};
 use starling_storage::{Batch, Doubtful, ReadError, Space, Store, Syncing};
-use starling_types::{Bucket, ERAS_SINCE, GroupId};
+use starling_types::{Bucket, GroupId};
 
 /// This node's membership in a group. It is stored in `Space::Meta`, where damage is always detected.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -309,14 +309,7 @@ impl Exact {
     ) -> Result<Option<SeatReport>, ExactStoreError> {
         self.take_seat(layout, bucket).await?;
         let Some(group) = layout.state.features.exact(bucket) else { return Ok(None) };
-        let mut running = self.member(layout, bucket).map(|member| member.report());
-        if layout.state.features.level() < ERAS_SINCE {
-            // Older releases don't know `Holding::Differing`.
-            running
-                .iter_mut()
-                .flat_map(|it| &mut it.held)
-                .for_each(|it| it.holding = Holding::Member);
-        }
+        let running = self.member(layout, bucket).map(|member| member.report());
         if running.as_ref().is_some_and(|report| report.held.is_some()) {
             return Ok(running);
         }

@@ -21,7 +21,7 @@ use starling_peer::messages::{
 use starling_protocol::exact::{Dated, KeyState, MemberId, Work};
 use starling_protocol::operation::Acks;
 use starling_storage::ScanLimit;
-use starling_types::{ERAS_SINCE, Key};
+use starling_types::Key;
 
 /// The most expired values that a read removes with one command.
 pub(super) const MAX_EXPIRED: usize = 1_000;
@@ -50,9 +50,7 @@ impl Exact {
             _ => ExactAnswer::Elsewhere(None),
         };
         let answering = self.answer_as(&layout, &member, ask, terms);
-        let answer = timeout_at(terms.deadline, answering).await.unwrap_or(late);
-        let has_counts = layout.state.features.level() >= ERAS_SINCE;
-        Ok(if has_counts { answer } else { answer.without_counts() })
+        Ok(timeout_at(terms.deadline, answering).await.unwrap_or(late))
     }
 
     async fn answer_as(

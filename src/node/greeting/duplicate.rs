@@ -14,7 +14,7 @@
 //! also carries the id of the directory being searched for. A process with that directory describes itself, and reports
 //! whether it is still probing too. If both processes are probing, the later one exits as soon as it sees the earlier
 //! one. The earlier one waits for that exit. A peer that probes for the starting node forwards the response that it
-//! gets. A peer of an older release does not know the probe and describes itself; that response is ignored.
+//! gets.
 //!
 //! A process that can't answer, because it is suspended or cut off from all nodes, is not found.
 
@@ -70,6 +70,12 @@ enum Found {
     Later,
     /// No process with this directory.
     Nobody,
+}
+
+/// A request for the process with the directory `about`, from a node that has not recorded its start yet.
+pub fn question(about: DataIncarnation, request: Request, deadline: Instant) -> Outgoing {
+    let speaks_for = Some(NO_DIRECTORY);
+    Outgoing { to: Some(about), speaks_for, ..Outgoing::control(request, deadline) }
 }
 
 impl Claim {
@@ -166,10 +172,10 @@ impl Greetings {
     /// Probes one address. Repeats while the responder is a process that started later and is itself still probing.
     async fn ask_for_duplicate(&self, place: &PeerAddress) -> Found {
         let hello = self.peers.hello();
-        let question =
-            |deadline| self.question(self.runtime.opened.identity.incarnation, &hello, deadline);
+        let own = self.runtime.opened.identity.incarnation;
+        let probe = |deadline| question(own, Request::Hello(hello.clone()), deadline);
         loop {
-            let found = match self.peers.call_once_found(place, ANSWER_WITHIN, question).await {
+            let found = match self.peers.call_once_found(place, ANSWER_WITHIN, probe).await {
                 Ok(Answer::Hello(answer)) => self.judge(place, *answer),
                 _ => Found::Nobody,
             };
@@ -178,12 +184,6 @@ impl Greetings {
             }
             tokio::time::sleep(ASK_AGAIN).await;
         }
-    }
-
-    fn question(&self, about: DataIncarnation, hello: &Hello, deadline: Instant) -> Outgoing {
-        let hello = Request::Hello(hello.clone());
-        let speaks_for = Some(NO_DIRECTORY);
-        Outgoing { to: Some(about), speaks_for, ..Outgoing::control(hello, deadline) }
     }
 
     fn judge(&self, asked: &PeerAddress, answer: HelloAnswer) -> Found {
@@ -216,9 +216,14 @@ impl Greetings {
         Found::Other(Duplicate { peer, http: answer.hello.http, node: answer.node })
     }
 
-    /// Whether a greeting is a probe for a duplicate.
+    /// Whether a request is a [`question`].
     pub fn is_question(envelope: &Envelope) -> bool {
-        envelope.incarnation == NO_DIRECTORY && matches!(envelope.request, Request::Hello(_))
+        envelope.incarnation == NO_DIRECTORY
+            && match envelope.request {
+                Request::Hello(_) => true,
+                Request::State => envelope.to.is_some(),
+                _ => false,
+            }
     }
 
     /// Handles a probe: describes this process, or forwards the response from the directory's known address. Changes
@@ -255,9 +260,8 @@ impl Greetings {
         let left = deadline.saturating_duration_since(Instant::now());
         let deadline = deadline - left / 4;
         let places = self.places_of(asker, directory);
-        let asked = places
-            .iter()
-            .map(|place| self.peers.call_address(place, self.question(directory, hello, deadline)));
+        let probe = || question(directory, Request::Hello(hello.clone()), deadline);
+        let asked = places.iter().map(|place| self.peers.call_address(place, probe()));
         let answers = futures_util::future::join_all(asked).await.into_iter();
         let answers = answers.filter_map(|answer| match answer {
             Ok(Answer::Hello(answer)) if answer.incarnation == directory => Some(answer),

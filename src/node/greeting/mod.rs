@@ -9,8 +9,6 @@
 //! A node trusts its directory's clean stop only if a majority of the other nodes confirms that the node has not run
 //! since. One peer is not enough: it may have been down during a later start, and would then vouch for an older copy of
 //! the directory. In a majority, at least one node would know of any later start with the same actors.
-//!
-//! Releases up to 0.2.0 send only the numbers and nonces of their starts ([`Request::Hello`]).
 
 mod duplicate;
 pub mod own_past;
@@ -26,6 +24,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::duplicate::Claim;
+pub use self::duplicate::question;
 use self::own_past::{OwnPast, address_proof};
 use crate::disk::Disk;
 pub use crate::greeting::rounds::Greeted;
@@ -46,7 +45,7 @@ use starling_peer::messages::{
 };
 use starling_protocol::cluster::Standing;
 use starling_storage::CommitError;
-use starling_types::{ClusterId, DataIncarnation, NodeId, STARTS_SINCE};
+use starling_types::{ClusterId, DataIncarnation, NodeId};
 
 /// How long a peer has to answer a greeting.
 pub const GREET_TIMEOUT: Duration = Duration::from_secs(2);
@@ -96,17 +95,10 @@ impl Greetings {
         }
     }
 
-    /// Handles the greeting of a release up to 0.2.0. From feature level 2 on, the response only identifies this node.
-    pub async fn answer_hello(&self, envelope: &Envelope, hello: &Hello) -> Reply {
+    /// Identifies this node.
+    pub fn answer_hello(&self, envelope: &Envelope) -> Reply {
         self.refuse_if_ended()?;
-        let mut answer = self.hello_answer(&envelope.from);
-        let peer = self.listed(&envelope.from, envelope.incarnation);
-        if let Some(peer) = peer.filter(|_| !self.peers.starts.is_enforced()) {
-            answer.is_rolled_back = self.register(&peer, hello, &StartReport::default());
-            answer.known = self.peers.starts.confirmed_start(&peer);
-            self.keep_notes().await.map_err(|_| Refusal::StoreFailed)?;
-        }
-        Ok(Answer::Hello(Box::new(answer)))
+        Ok(Answer::Hello(Box::new(self.hello_answer(&envelope.from))))
     }
 
     /// Handles a greeting: stores the sender's start with an fsync, and responds with what this node knows of the
@@ -123,7 +115,7 @@ impl Greetings {
         };
         if let Some(peer) = self.listed(&envelope.from, envelope.incarnation) {
             let starts = &self.peers.starts;
-            answer.answer.is_rolled_back = self.register(&peer, &greeting.hello, &greeting.report);
+            self.register(&peer, &greeting.hello, &greeting.report);
             answer.answer.known = starts.confirmed_start(&peer);
             answer.opinion = starts.opinion_of(&peer);
             let is_for_this = envelope.to == Some(self.runtime.opened.identity.incarnation);
@@ -164,9 +156,8 @@ impl Greetings {
         layout.others().find(|peer| peer.id == *node && peer.incarnation == incarnation).cloned()
     }
 
-    /// Registers a peer's start in memory. Returns true if the start is rejected as rolled back (only below feature
-    /// level 2).
-    fn register(&self, peer: &Peer, hello: &Hello, report: &StartReport) -> bool {
+    /// Registers a peer's start in memory.
+    fn register(&self, peer: &Peer, hello: &Hello, report: &StartReport) {
         let (node, starts) = (&peer.id, &self.peers.starts);
         let claimed = starts.claimed_address(peer);
         match starts.register(peer, hello, report) {
@@ -188,11 +179,6 @@ impl Greetings {
             Registration::Replaced => {
                 tracing::debug!(%node, start = %hello.boot, "a replaced process of a peer has greeted");
             }
-            Registration::RolledBack => {
-                tracing::error!(%node, shown = %hello.boot, "a peer's data directory was rolled back or copied");
-                self.runtime.metrics.alarm("rolled-back-peer");
-                return true;
-            }
         }
         if let Some(address) =
             starts.claimed_address(peer).filter(|now| Some(now) != claimed.as_ref())
@@ -200,7 +186,6 @@ impl Greetings {
             self.peers.transport.heard_from(&address);
             starts.greeting_due.notify_one();
         }
-        false
     }
 
     async fn hear(&self, from: &Peer, opinion: Option<Opinion>) {
@@ -222,13 +207,8 @@ impl Greetings {
         if self.refuse_if_ended().is_err() {
             return Err(CommitError::CLOSED);
         }
-        let directory = self.disk.directory();
-        if self.peers.starts.is_enforced() {
-            self.peers.starts.hide_next_change();
-            directory.keep_peer_notes(&notes, self.runtime.clock.wall_ms()).await?;
-        } else {
-            directory.keep_peer_boots(&notes).await?;
-        }
+        self.peers.starts.hide_next_change();
+        self.disk.directory().keep_peer_notes(&notes, self.runtime.clock.wall_ms()).await?;
         *kept = notes;
         Ok(())
     }
@@ -248,9 +228,6 @@ impl Greetings {
         let Some(theirs) = answer.stamp else { return Ok(GreetingEnd::Silent) };
         if theirs.cluster != layout.state.cluster {
             return Ok(GreetingEnd::Foreign { node: answer.node.clone(), cluster: theirs.cluster });
-        }
-        if answer.is_rolled_back {
-            return Err(StartError::RolledBack { node: answer.node.clone() });
         }
         let is_ahead = layout.stamp.standing_of(&theirs) == Standing::Ahead;
         let node = answer.node.clone();
@@ -282,7 +259,7 @@ impl Greetings {
         Ok(GreetingEnd::Answered { node, confirms, is_ahead })
     }
 
-    /// Sends a greeting in the format that the receiver understands.
+    /// Sends a greeting.
     async fn exchange(
         &self,
         place: &PeerAddress,
@@ -300,18 +277,10 @@ impl Greetings {
         let (to, greet) =
             (expected.map(|peer| peer.incarnation), Request::Greet(Box::new(greeting)));
         let outgoing = Outgoing { to, ..Outgoing::control(greet, deadline) };
-        if let Ok(Answer::Greeted(greeted)) = self.peers.call_address(place, outgoing).await {
-            return Some(*greeted);
+        match self.peers.call_address(place, outgoing).await {
+            Ok(Answer::Greeted(greeted)) => Some(*greeted),
+            _ => None,
         }
-        if self.peers.transport.version(place) >= STARTS_SINCE.message_version() {
-            return None;
-        }
-        let hello = Outgoing::control(Request::Hello(self.peers.hello()), deadline);
-        let Ok(Answer::Hello(answer)) = self.peers.call_address(place, hello).await else {
-            return None;
-        };
-        let report = StartReport::default();
-        Some(GreetingAnswer { answer: *answer, report, opinion: None, is_kept: true, proof: 0 })
     }
 
     /// Updates a peer's address to `place`. Requires that the peer's newest process responded there, advertises that
@@ -326,8 +295,7 @@ impl Greetings {
         let starts = &self.peers.starts;
         let Some(note) = starts.note_of(peer) else { return };
         let is_its_place = greeted.report.address.as_ref() == Some(place);
-        if !starts.is_enforced() || !is_its_place || note.mark.start != greeted.answer.hello.start()
-        {
+        if !is_its_place || note.mark.start != greeted.answer.hello.start() {
             return;
         }
         let is_proven =

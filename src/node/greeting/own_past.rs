@@ -15,7 +15,7 @@ use crate::start_error::StartError;
 use starling_peer::PeerAddress;
 use starling_peer::messages::{Opinion, StartReport};
 use starling_storage::CommitError;
-use starling_types::{BootNumber, DataIncarnation, NodeId, STARTS_SINCE};
+use starling_types::{BootNumber, DataIncarnation, NodeId};
 
 /// Why the node has stopped serving.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,9 +79,6 @@ impl OwnPast {
         let mut lineage = before.clone();
         change(&mut lineage);
         if lineage != before {
-            // Lock out older releases first. This directory may be a snapshot from before the feature level rose, and
-            // older releases could still open such a snapshot.
-            self.disk.directory().promise_level(STARTS_SINCE).await?;
             self.disk.directory().keep_lineage(&lineage).await?;
             *self.lineage.lock() = lineage;
         }

@@ -127,8 +127,7 @@ impl Greetings {
                 .membership
                 .announcement_of(&peer.id)
                 .map(|announcement| announcement.address);
-            let gossiped =
-                gossiped.filter(|address| starts.is_enforced() && *address != peer.address());
+            let gossiped = gossiped.filter(|address| *address != peer.address());
             for place in gossiped.into_iter().chain(starts.claimed_address(peer)) {
                 targets.entry(place).or_insert(None);
             }
@@ -203,11 +202,7 @@ impl Greetings {
         if layout.others().any(|peer| !peer.is_up() || !self.has_greeted(&peer.id)) {
             self.add_named(&layout, &mut targets).await;
         }
-        for (_, end) in self.greet_each(&targets).await {
-            if let Err(error @ StartError::RolledBack { .. }) = end {
-                self.runtime.refuse(&error.to_string());
-            }
-        }
+        self.greet_each(&targets).await;
     }
 }
 

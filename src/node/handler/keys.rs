@@ -21,13 +21,14 @@ use crate::peers::calls::CallOptions;
 use crate::replica::edit::{ChangeOptions, WhenFull};
 use crate::replica::reading::COLD_WAIT;
 use crate::replica::turns::{NoTurn, TurnKind};
+use starling_peer::messages::Answer;
 use starling_peer::messages::{
     Bundle, Carried, ExtendedMint, ForwardedWrite, KeyAnswer, KeyAsk, KeyReply, KeyRequest, Mint,
     Minted, Part, Refusal, Reply,
 };
 use starling_protocol::causality::{BodyLengths, DecodeError, Outline, Summary};
 use starling_storage::Space;
-use starling_types::{FEWER_TRIPS_SINCE, KeyPath, NodeId, PurgeNumber, RequestId};
+use starling_types::{KeyPath, NodeId, PurgeNumber, RequestId};
 
 /// The approximate limit for the records in the response to a bundle.
 const MAX_RECORD_BYTES: usize = 1 << 20;
@@ -219,7 +220,13 @@ impl Node {
     pub(super) async fn answer_hinted(&self, path: &KeyPath, part: Part) -> Reply {
         let (record, purge) = self.hint_store.record(path).await?;
         let stored = (!record.is_absent()).then(|| record.to_stored_bytes());
-        Ok(part_of(stored, part, purge).map_err(|_| Refusal::StoreFailed)?.into())
+        match part_of(stored, part, purge) {
+            Ok(KeyAnswer::Record(record, purge)) => Ok(Answer::Record(record, purge)),
+            Ok(KeyAnswer::Outline(outline)) => Ok(Answer::Outline(outline)),
+            Ok(KeyAnswer::Heads(heads)) => Ok(Answer::Heads(heads)),
+            Ok(KeyAnswer::Digest(digest)) => Ok(Answer::Digest(digest)),
+            _ => Err(Refusal::StoreFailed),
+        }
     }
 
     /// Grants the turns that are free, and returns those. With `waits_as`, a single request waits for its turn.
@@ -336,7 +343,7 @@ impl Node {
 }
 
 /// How long the cached keys of a gathered bundle wait for the others. The coordinator asks for those again, which is not
-/// worth it while the wait is shorter than a round trip. `None` if it may be too old to ask again.
+/// worth it while the wait is shorter than a round trip.
 fn patience_of(layout: &Layout, coordinator: &NodeId) -> Option<Duration> {
     let peer = layout.peer(coordinator)?;
     let mut round_trip = peer.latency.round_trip();
@@ -344,7 +351,7 @@ fn patience_of(layout: &Layout, coordinator: &NodeId) -> Option<Duration> {
         // A node of a large cluster pings only some of its peers.
         round_trip = layout.others().map(|it| it.latency.round_trip()).max()?;
     }
-    (layout.state.features.level() >= FEWER_TRIPS_SINCE).then(|| round_trip.max(COLD_WAIT))
+    Some(round_trip.max(COLD_WAIT))
 }
 
 /// Adds the request at a position of a bundle of `count`.

@@ -21,14 +21,14 @@ use crate::peers::calls::{CallOptions, deadline_of, narrowed};
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::{Phase, Runtime};
 use starling_peer::messages::{
-    Answer, Aside, Asker, BundleForm, Envelope, ExactAnswer, Gossip, KeyAnswer, Refusal, Reply,
-    Request, decode_request, decode_with, encode_reply,
+    Answer, Aside, Asker, Bundle, Envelope, ExactAnswer, Gossip, KeyAnswer, KeyAsk, KeyReply,
+    KeyRequest, Refusal, Reply, Request, decode_request, decode_with, encode_reply,
 };
 use starling_peer::{Caller, Handler, Lane};
 use starling_protocol::cluster::{StampedState, Standing, StateStamp};
 use starling_storage::BoxFuture;
 use starling_telemetry::{Scope, Span};
-use starling_types::{CLOCK_VOTES_SINCE, NodeId, TraceParent};
+use starling_types::{NodeId, TraceParent};
 
 impl Handler for Node {
     fn call(self: Arc<Self>, caller: Caller, request: Bytes) -> BoxFuture<'static, Bytes> {
@@ -47,7 +47,7 @@ impl Handler for Node {
                 "a membership message from a node outside the cluster was dropped"
             );
         }
-        match decode_with::<Gossip>(&message, self.runtime.release.messages) {
+        match decode_with::<Gossip>(&message, self.peers.accepted_versions()) {
             Ok((_, aside)) if !is_admitted(&self.layout, caller, aside.sender) => {
                 tracing::debug!("a membership message without credentials was dropped");
             }
@@ -65,19 +65,18 @@ impl Handler for Node {
 
 impl ThisNode for Node {
     fn answer(self: Arc<Self>, request: Request, terms: CallOptions) -> BoxFuture<'static, Reply> {
-        let (request, form) = match request.bundled() {
-            Ok((Request::Bundle(reads), form)) if reads.name() == "read" => {
+        let request = match request {
+            Request::Bundle(reads) if reads.name() == "read" => {
                 return Box::pin(async move {
-                    form.reply(self.answer_bundle(reads, &self.runtime.settings.id, &terms).await)
+                    bundled(self.answer_bundle(reads, &self.runtime.settings.id, &terms).await)
                 });
             }
-            Ok(bundled) => bundled,
-            Err(refusal) => return Box::pin(std::future::ready(Err(refusal))),
+            other => other,
         };
         // Like a peer's request, a local one runs to completion even if the caller stops waiting.
         let node = Arc::clone(&self);
         let answering = self.runtime.tasks.spawn(async move {
-            node.answer_member((request, form), &node.runtime.settings.id, terms).await
+            node.answer_member(request, &node.runtime.settings.id, terms).await
         });
         Box::pin(async { answering.await.unwrap_or(Err(Refusal::StoreFailed)) })
     }
@@ -103,9 +102,7 @@ fn written(node: &Node, reply: &Reply, version: Option<u8>) -> Bytes {
                 | Answer::Outline(_)
                 | Answer::Heads(_)
                 | Answer::Digest(_)
-                | Answer::Listed(_)
-                | Answer::Turn(_)
-                | Answer::Batch(_))
+                | Answer::Listed(_))
         ),
     };
     let time_ms = is_read.then(|| runtime.shared_ms());
@@ -128,14 +125,21 @@ fn written(node: &Node, reply: &Reply, version: Option<u8>) -> Bytes {
         Ok(Answer::Exact(answer)) => matches!(**answer, ExactAnswer::Taken),
         other => matches!(other, Ok(Answer::Greeted(_) | Answer::Health(_))),
     };
-    let tells_clock = is_regular && node.layout.level() >= CLOCK_VOTES_SINCE;
-    let own_clock_ms = tells_clock.then(|| runtime.clock.wall_ms());
+    let own_clock_ms = is_regular.then(|| runtime.clock.wall_ms());
     // A peer discards a reply whose mark names a start that it has not registered, and a node greets late in its start.
     let is_starting = matches!(reply, Ok(Answer::Status(status)) if status.starting.is_some());
     let mark = (!is_starting).then(|| node.peers.starts.own_mark());
     encode_reply(reply, version, Aside { time_ms, mark, strain, own_clock_ms, ..Aside::default() })
         .or_else(|_| encode_reply(&not_serving, version, Aside::default()))
         .expect("every version has refusals")
+}
+
+/// The response with the replies to a bundle. If it had only one request, that request's refusal is the bundle's.
+fn bundled(replies: Vec<KeyReply>) -> Reply {
+    match &replies[..] {
+        [Err(refusal)] => Err(refusal.clone()),
+        _ => Ok(Answer::Bundle(replies)),
+    }
 }
 
 /// Begins the span of a peer's request; `None` if it is not traced.
@@ -152,17 +156,12 @@ fn begin_span(runtime: &Runtime, envelope: &Envelope, trace: Option<TraceParent>
 impl Node {
     /// Handles a request, in the scope of the client's request that caused it, if any.
     async fn reply(self: &Arc<Self>, caller: &Caller, request: &[u8]) -> Reply {
-        let (mut envelope, aside) = decode_request(request, self.runtime.release.messages)?;
-        if self.is_outdated(request) {
-            return Err(Refusal::NotServing);
-        }
+        let (envelope, aside) = decode_request(request, self.peers.accepted_versions())?;
         check_caller(&self.layout, caller, &envelope)?;
-        let form;
-        (envelope.request, form) = envelope.request.bundled()?;
         let span = begin_span(&self.runtime, &envelope, aside.trace);
         let scope =
             narrowed(Scope::new(envelope.request_id.clone(), span.as_ref()), &envelope.request);
-        let reply = scope.run(self.reply_to((envelope, form), caller, aside)).await;
+        let reply = scope.run(self.reply_to(envelope, caller, aside)).await;
         if let (Some(mut span), Err(refusal)) = (span, &reply) {
             span.fail("refused");
             span.note("starling.refusal", refusal.to_string());
@@ -172,7 +171,7 @@ impl Node {
 
     async fn reply_to(
         self: &Arc<Self>,
-        (envelope, form): (Envelope, BundleForm),
+        envelope: Envelope,
         caller: &Caller,
         aside: Aside,
     ) -> Reply {
@@ -208,18 +207,25 @@ impl Node {
             tracing::debug!(from = %envelope.from, request, "handling a peer's request");
         }
         let terms = CallOptions { at, deadline, request_id };
-        self.answer_member((envelope.request, form), &envelope.from, terms).await
+        self.answer_member(envelope.request, &envelope.from, terms).await
     }
 
     /// Answers a member of the cluster, which may be this node itself.
     async fn answer_member(
         self: &Arc<Self>,
-        (request, form): (Request, BundleForm),
+        request: Request,
         from: &NodeId,
         terms: CallOptions,
     ) -> Reply {
         match request {
-            Request::Bundle(bundle) => form.reply(self.answer_bundle(bundle, from, &terms).await),
+            Request::Bundle(bundle) => bundled(self.answer_bundle(bundle, from, &terms).await),
+            Request::Merge { path, table, record, .. } => {
+                let merge =
+                    KeyRequest { ask: KeyAsk::Merge { path, table, record }, request_id: None };
+                let bundle = Bundle { requests: vec![merge], may_wait: true };
+                let mut replies = Box::pin(self.answer_bundle(bundle, from, &terms)).await;
+                replies.swap_remove(0).map(|_| Answer::Merged(None))
+            }
             Request::Exact(request) => Box::pin(self.exact.answer(*request, &terms))
                 .await
                 .map(|it| Answer::Exact(Box::new(it))),
@@ -237,16 +243,6 @@ impl Node {
             && !self.runtime.instruments.has(PlantedBug::RepeatedForwardTaken)
     }
 
-    /// Whether a request comes from a release that does not support the cluster's feature level.
-    fn is_outdated(&self, request: &[u8]) -> bool {
-        let version = request.first().copied().unwrap_or_default();
-        version < self.runtime.release.messages.newest()
-            && self
-                .layout
-                .get()
-                .is_some_and(|layout| version < layout.state.features.level().message_version())
-    }
-
     /// Handles requests from nodes with another cluster state, or none.
     async fn reply_in_any_state(self: &Arc<Self>, envelope: Envelope, caller: &Caller) -> Reply {
         if !self.greetings.claim.is_kept() && !Greetings::is_question(&envelope) {
@@ -261,7 +257,7 @@ impl Node {
             Request::Hello(hello) if Greetings::is_question(&envelope) => {
                 self.greetings.answer_question(&envelope, hello).await
             }
-            Request::Hello(hello) => self.greetings.answer_hello(&envelope, hello).await,
+            Request::Hello(_) => self.greetings.answer_hello(&envelope),
             Request::Greet(greeting) => {
                 if let Some(address) = &greeting.report.address {
                     self.first_state.note_caller(address.as_str());
@@ -277,6 +273,9 @@ impl Node {
             Request::PurgeNumbers if envelope.to.is_none() => Err(Refusal::OtherIncarnation),
             Request::PurgeNumbers => self.restoration.answer_purge_numbers().await,
             Request::Survey(caller) => self.first_state.answer_survey(caller),
+            Request::State if Greetings::is_question(&envelope) => {
+                self.first_state.answer_stored_state()
+            }
             Request::State => epochs.answer_state(None),
             Request::StateAfter(known) => epochs.answer_state(Some(known)),
             Request::Describe => self.first_state.answer_describe().await,
@@ -317,7 +316,9 @@ impl Node {
         deadline: Instant,
     ) -> Reply {
         match request {
-            Request::Read { path, part, hinted: true, .. } => self.answer_hinted(&path, part).await,
+            Request::ReadHints { path, part, hinted: true, .. } => {
+                self.answer_hinted(&path, part).await
+            }
             Request::Hint { target, path, record } => {
                 self.hint_store.answer(&at, target, path, record, deadline).await
             }
@@ -385,9 +386,8 @@ impl Node {
             | Request::Adopt { .. }
             | Request::SameRoots(_)) => self.transfer.source.answer_receiver(receiver).await,
             Request::UsedNames(from) => self.replica.answer_used_names(at, from).await,
-            Request::Census(vnodes) => self.replica.answer_census(at, vnodes, deadline).await,
-            Request::CensusWithExpired(vnodes) => {
-                self.replica.census(at, vnodes, deadline).await.map(Answer::CensusWithExpired)
+            Request::Census(vnodes) => {
+                self.replica.census(at, vnodes, deadline).await.map(Answer::Census)
             }
             exchange => self.repair.answer_exchange(at, exchange, from, deadline).await,
         }

@@ -11,7 +11,7 @@ use super::{NodeHealth, compared_peers};
 use crate::layout::Layout;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::messages::{DiskRoom, HealthAsk, HealthNotice, Resource};
-use starling_types::{HEALTH_SINCE, ROOM_NOTICES_SINCE};
+use starling_types::ROOM_NOTICES_SINCE;
 
 /// Not 100 ms: a throttled container runs once in that time, so such a timer would never be late.
 const TICK: Duration = Duration::from_millis(75);
@@ -72,8 +72,7 @@ impl Recurring for HealthWatch {
     }
 
     async fn round(&mut self, _report: &Report) -> RoundOutcome {
-        let layout = self.health.peers.layout.get();
-        if let Some(layout) = layout.filter(|it| it.state.features.level() >= HEALTH_SINCE) {
+        if let Some(layout) = self.health.peers.layout.get() {
             self.take_samples();
             self.publish(&layout).await;
             self.ping(&layout);

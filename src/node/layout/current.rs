@@ -18,8 +18,7 @@ use starling_protocol::merkle::Shape;
 use starling_protocol::operation::OperationError;
 use starling_protocol::view::ReadPolicy;
 use starling_types::{
-    AuthMode, Bucket, ClusterId, FREEING_SINCE, FeatureLevel, KeyPath, Level, ReplicationFactor,
-    SESSIONS_SINCE, Ttl, VnodeId,
+    AuthMode, Bucket, ClusterId, FeatureLevel, KeyPath, Level, ReplicationFactor, Ttl, VnodeId,
 };
 
 /// How long a reader of a bucket's changes may be away without missing a deletion.
@@ -65,16 +64,6 @@ impl Layout {
         let is_there =
             self.state.vnode_of(path) == *vnode || self.state.next_vnode_of(path) == *vnode;
         is_there && self.has_role(*vnode)
-    }
-
-    /// Refuses a session or `max_staleness` while some node's release may not support them.
-    pub fn require_sessions(&self) -> Result<(), OperationError> {
-        match self.state.features.level() >= SESSIONS_SINCE {
-            true => Ok(()),
-            false => Err(OperationError::LevelTooLow(
-                "a request can have a session or max_staleness".into(),
-            )),
-        }
     }
 
     /// Refuses a request for a bucket that is being dropped.
@@ -127,9 +116,15 @@ impl CurrentLayout {
         self.get().is_some_and(is_so)
     }
 
-    /// The cluster's feature level; the lowest while there is no layout.
-    pub fn level(&self) -> FeatureLevel {
-        self.layout.load().as_ref().map_or(FeatureLevel::new(0), |it| it.state.features.level())
+    /// The level that a peer's release has to support; the lowest while there is no layout.
+    pub fn needed_level(&self) -> FeatureLevel {
+        let layout = self.layout.load();
+        layout.as_ref().map_or(FeatureLevel::OLDEST, |it| it.state.features.needed_level())
+    }
+
+    /// Whether there is a layout with an old state (correctness, section 23).
+    pub fn is_old(&self) -> bool {
+        self.layout.load().as_ref().is_some_and(|it| it.state.features.is_old())
     }
 
     /// The layout, once there is one.
@@ -226,10 +221,7 @@ impl CurrentLayout {
     /// Whether a bucket's expired values give up their bytes before their keys are purged. A document keeps them,
     /// because its state has the receipts, and is joined with those of concurrent writes.
     pub fn frees_expired(&self, bucket: &Bucket) -> bool {
-        self.get().is_some_and(|layout| {
-            let features = &layout.state.features;
-            features.level() >= FREEING_SINCE && !features.has_documents(bucket)
-        })
+        self.get().is_some_and(|layout| !layout.state.features.has_documents(bucket))
     }
 
     /// Whether a bucket has other sites.

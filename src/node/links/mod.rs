@@ -1,7 +1,6 @@
 //! Calls other sites, and knows how far this site has pulled from each (correctness, section 19).
 
 mod notes;
-mod rank_readers;
 mod rollback;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +12,6 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 pub use self::notes::PullNotes;
-use self::rank_readers::RankReaders;
 pub use self::rollback::{NoticedRollback, Rollback};
 use crate::layout::{Layout, Peer};
 use crate::operation::{
@@ -44,7 +42,6 @@ pub struct Links {
     transport: Option<Arc<dyn SiteTransport>>,
     pub notes: PullNotes,
     pub rollback: Rollback,
-    pub rank_readers: RankReaders,
     /// For each site, the index of the URL to try first.
     first_urls: Mutex<BTreeMap<ClusterId, usize>>,
 }
@@ -62,7 +59,6 @@ impl Links {
             transport,
             notes: PullNotes::new(parts),
             rollback: Rollback::new(parts),
-            rank_readers: RankReaders::new(&parts.disk),
             first_urls: Mutex::default(),
         }
     }

@@ -16,7 +16,6 @@ use starling_peer::messages::{Answer, Request};
 use starling_protocol::pull::{AllNotes, LinkId, LinkNote, PullId, PullNote};
 use starling_storage::schema::MetaKey;
 use starling_storage::{Batch, Space, Syncing, frame};
-use starling_types::SITE_HISTORY_SINCE;
 
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -105,11 +104,10 @@ impl PullNotes {
     /// Takes the newer notes of another node, if it responds.
     pub async fn learn_from(&self, layout: &Layout, peer: &Peer) {
         let (asked_at, deadline) = (self.now(), Instant::now() + ASK_TIMEOUT);
-        let request = if has_links(layout) { Request::AllNotes } else { Request::PullNotes };
-        match self.parts.peers.call_until_stop(&layout.stamp, peer, request, deadline).await {
-            Ok(Answer::AllNotes(notes)) => self.offer_all(*notes, 0, asked_at),
-            Ok(Answer::PullNotes(pulls)) => self.offer_all(without_links(pulls), 0, asked_at),
-            _ => {}
+        let call =
+            self.parts.peers.call_until_stop(&layout.stamp, peer, Request::AllNotes, deadline);
+        if let Ok(Answer::AllNotes(notes)) = call.await {
+            self.offer_all(*notes, 0, asked_at);
         }
     }
 
@@ -128,18 +126,13 @@ impl PullNotes {
 
     /// Stores the notes without an fsync. If a note is lost, the pull only repeats some work. A full disk stores them
     /// too, because it still purges.
-    pub async fn store(&self, layout: &Layout) {
+    pub async fn store(&self) {
         let CoreParts { runtime, disk, .. } = &self.parts;
         if !disk.has_reserve() {
             return;
         }
         let (wall_ms, steady, notes) = (runtime.clock.wall_ms(), self.now(), self.all());
-        let stored = match has_links(layout) {
-            true => frame::encode(FORMAT, &StoredNotes { wall_ms, steady, notes }),
-            false => {
-                frame::encode(PULLS_FORMAT, &StoredNotes { wall_ms, steady, notes: notes.pulls })
-            }
-        };
+        let stored = frame::encode(FORMAT, &StoredNotes { wall_ms, steady, notes });
         let mut batch = Batch::default();
         batch.put(Space::Meta, MetaKey::PullNotes.to_bytes(), stored);
         if let Err(error) = disk.commit(batch, Syncing::Later).await {
@@ -178,19 +171,10 @@ impl PullNotes {
     }
 }
 
-/// Whether all nodes know the notes of links.
-fn has_links(layout: &Layout) -> bool {
-    layout.state.features.level() >= SITE_HISTORY_SINCE
-}
-
-const fn without_links(pulls: Vec<(PullId, PullNote)>) -> AllNotes {
-    AllNotes { pulls, links: Vec::new() }
-}
-
 fn decode(bytes: &[u8]) -> Option<StoredNotes<AllNotes>> {
     if bytes.first() != Some(&PULLS_FORMAT) {
         return frame::decode(bytes, FORMAT).ok();
     }
     let StoredNotes { wall_ms, steady, notes } = frame::decode(bytes, PULLS_FORMAT).ok()?;
-    Some(StoredNotes { wall_ms, steady, notes: without_links(notes) })
+    Some(StoredNotes { wall_ms, steady, notes: AllNotes { pulls: notes, links: Vec::new() } })
 }

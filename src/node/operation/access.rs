@@ -69,11 +69,6 @@ pub enum CallerError {
         "this node does not know the cluster's tokens yet; retry in a moment, or ask another one"
     )]
     NoState,
-    /// The cluster can't have tokens yet.
-    #[error(
-        "callers can have tokens only once the upgrade of the cluster is finished: see `starling cluster status`"
-    )]
-    LevelTooLow,
 }
 
 /// The parameters of a new token.

@@ -107,11 +107,6 @@ pub enum FollowError {
         "bucket {0} does not list its changes; switch that on with `starling bucket set {0} --changes true`"
     )]
     Off(Bucket),
-    /// Some node may not support change feeds.
-    #[error(
-        "clients can wait for changes only once the upgrade of the cluster is finished: see `starling cluster upgrade`"
-    )]
-    LevelTooLow,
     /// Too few replicas responded: a reader needs the change feeds of a majority to begin.
     #[error(
         "the bucket's changes can't be listed, because too few replicas respond; retry after a pause, or through another node"

@@ -78,11 +78,6 @@ pub enum ListError {
         "reverse works only with the keys of one group: prefix has to contain the group_by of the bucket"
     )]
     Unsorted,
-    /// Nodes of release 0.1.0, which can't list keys, are still in the cluster.
-    #[error(
-        "some nodes still run release 0.1.0, which can't list keys; upgrade them (see `starling cluster upgrade`)"
-    )]
-    OldNodes,
     /// The keys could not be read.
     #[error(transparent)]
     Operation(#[from] OperationError),

@@ -11,7 +11,7 @@ use crate::disk::files::{LOST_FILE, STANDING_ALARMS};
 use starling_telemetry::Metrics;
 
 /// Every kind of alarm, except the [`STANDING_ALARMS`].
-const KINDS: [&str; 19] = [
+const KINDS: [&str; 18] = [
     "corrupt-hint",
     "corrupt-record",
     "failed-batch",
@@ -27,7 +27,6 @@ const KINDS: [&str; 19] = [
     "no-common-version",
     "one-dot-two-values",
     "read-failed",
-    "rolled-back-peer",
     "sole-copy-restored",
     "task-panicked",
     "wrong-tree",

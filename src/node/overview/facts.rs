@@ -22,7 +22,7 @@ use crate::view::{ClusterView, NodeRole, NodeState, PhaseView, TaskState};
 use starling_peer::messages::{BuildReport, Refusal, StartStage, Status, Task};
 use starling_protocol::cluster::{ClusterNode, Moves, Role};
 use starling_protocol::index::BuildState;
-use starling_types::{AuthMode, Bucket, LOST_SOURCES_SINCE, NodeId, Weight};
+use starling_types::{AuthMode, Bucket, NodeId, Weight};
 
 /// Replicas are reported if they were not compared for this long, or for three repair intervals if that is longer.
 const LONG_UNCOMPARED: Duration = Duration::from_secs(600);
@@ -186,7 +186,7 @@ impl Look<'_> {
                 .filter(is_long)
                 .filter_map(|it| Some((id.clone(), it.detail.clone()?)))
         });
-        // Older releases report other details than a progress.
+        // Not every detail is a progress.
         of_node.filter(|(_, detail)| detail.contains(" %")).collect()
     }
 
@@ -235,7 +235,6 @@ impl Look<'_> {
             leaving: state.nodes.iter().filter(leaves).map(|node| node.id.clone()).collect(),
             waits_for: waited.filter(|id| self.is_down(id)).collect(),
             is_ending: running.phase == PhaseView::Finish,
-            can_give_up_nodes: state.features.level() >= LOST_SOURCES_SINCE,
             is_comparing: running.phase == PhaseView::Switch,
             partitions_done: running.partitions_done,
             partitions_total: running.partitions_total,

@@ -7,7 +7,7 @@ use super::facts::FRESH;
 use crate::disk::files::{FORBIDDEN_FILE, KEPT_STORE, MISSING_FILE, STANDING_ALARMS, alarm_of};
 use crate::layout::Layout;
 use starling_peer::messages::Status;
-use starling_types::{FILE_NOTICES_SINCE, NodeId};
+use starling_types::NodeId;
 
 /// Whether some of a node's keys count towards no read until it has repaired them.
 pub(super) fn awaits_repair(status: &Status) -> bool {
@@ -30,7 +30,7 @@ impl Overview {
             if STANDING_ALARMS.contains(&kind) && !has_alarm(status, kind) {
                 status.alarms.push(kind.into());
             }
-            if has_alarm(status, kind) && self.layout.level() >= FILE_NOTICES_SINCE {
+            if has_alarm(status, kind) {
                 status.files.push(match alike.len() - 1 {
                     0 => format!("{first}."),
                     more => format!("{first}. The node's log names {more} more."),

@@ -15,7 +15,7 @@ use super::verdict::SickNode;
 use crate::layout::Peer;
 use crate::view::NodeState;
 use starling_peer::messages::{DiskRoom, Resource, StopStage};
-use starling_types::{NodeId, STARTS_SINCE};
+use starling_types::NodeId;
 
 /// A write waits for a replica several times. Below this delay, it ends well within the default timeout.
 const STALL: Duration = Duration::from_millis(400);
@@ -120,8 +120,7 @@ impl Look<'_> {
     fn silent(&self) -> BTreeSet<NodeId> {
         let this = &self.layout.this().id;
         let dead_links = self.dead_links();
-        let expects_statuses =
-            self.layout.state.features.level() >= STARTS_SINCE && !self.is_too_slow_to_poll();
+        let expects_statuses = !self.is_too_slow_to_poll();
         let is_behind_dead_link = |peer: &Peer| {
             let link = (this.min(&peer.id).clone(), this.max(&peer.id).clone());
             dead_links.contains(&link) && !peer.latency.has_responded_within(DEATH_NOTICED_WITHIN)

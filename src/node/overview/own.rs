@@ -15,7 +15,7 @@ use starling_peer::Condition;
 use starling_peer::messages::{
     Comparison, Envelope, KeptHints, Refusal, Request, StartStage, Status, Task, VnodeSet,
 };
-use starling_types::{ERAS_SINCE, NodeId, SHARED_SETTINGS_SINCE};
+use starling_types::{NodeId, SHARED_SETTINGS_SINCE};
 
 /// The maximum number of lost keys whose hashes are listed.
 const MAX_NAMED: usize = 100;
@@ -36,7 +36,7 @@ impl Overview {
             fresh
         });
         let now_ms = Some(self.runtime.clock.wall_ms());
-        Ok(Status { now_ms, stop: self.stop_stage(&layout), ..status })
+        Ok(Status { now_ms, stop: self.stop_stage(), ..status })
     }
 
     /// Responds to a peer's status request, if this node is still starting.
@@ -74,7 +74,6 @@ impl Overview {
         let named = lost.iter().take(MAX_NAMED);
         let lately = self.runtime.tally.lately();
         let statistics = store.statistics();
-        let may_tell = layout.state.features.level() >= ERAS_SINCE;
         let tells_settings = layout.state.features.level() >= SHARED_SETTINGS_SINCE;
         Status {
             started_ms: self.started_ms,
@@ -102,9 +101,9 @@ impl Overview {
             sync_ms: statistics.usual_sync.as_millis() as u64,
             starting: None,
             exact: self.exact.troubles(layout),
-            members: if may_tell { self.exact.member_reports(layout) } else { Vec::new() },
-            unreached: if may_tell { self.unreached(layout) } else { Vec::new() },
-            limits: if may_tell && !tells_settings { self.limits() } else { Vec::new() },
+            members: self.exact.member_reports(layout),
+            unreached: self.unreached(layout),
+            limits: if tells_settings { Vec::new() } else { self.limits() },
             builds: self.buckets.own_builds(layout),
             files: Vec::new(),
             symptom: *self.runtime.symptom.lock(),

@@ -9,10 +9,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::{Overview, ReportedStatus};
-use crate::layout::Layout;
 use crate::view::{ClusterView, NodeState};
 use starling_peer::messages::StopStage;
-use starling_types::{NodeId, STOP_STAGES_SINCE};
+use starling_types::NodeId;
 
 /// The longest wait for the status of a peer that the stop's rule counts on. That peer may have announced its own stop.
 /// The wait is limited, because the silence may be due to this node or its link.
@@ -46,9 +45,8 @@ impl Overview {
     }
 
     /// The stage for this node's status.
-    pub(super) fn stop_stage(&self, layout: &Layout) -> Option<StopStage> {
-        let stop = (*self.stop.lock())?;
-        (layout.state.features.level() >= STOP_STAGES_SINCE).then_some(stop.stage)
+    pub(super) fn stop_stage(&self) -> Option<StopStage> {
+        self.stop.lock().map(|stop| stop.stage)
     }
 
     async fn why_stop_waits(

@@ -372,14 +372,21 @@ impl Peers {
         stamp: Option<StateStamp>,
         outgoing: &Outgoing,
     ) -> Result<Answer, PeerFailure> {
-        let version = self.transport.version(address);
-        let reply = self.send_in(version, address, stamp, outgoing).await;
-        let asked = reply.as_ref().err().and_then(PeerFailure::asked_version);
-        match asked
-            .filter(|asked| *asked != version && self.runtime.release.messages.include(*asked))
-        {
-            Some(asked) => self.send_in(asked, address, stamp, outgoing).await,
-            None => reply,
+        let versions = self.versions_for(&outgoing.request);
+        let mut version = self.transport.version(address).max(versions.oldest());
+        let mut may_repeat = true;
+        loop {
+            let reply = self.send_in(version, address, stamp, outgoing).await;
+            let Err(failure) = &reply else { return reply };
+            match failure.asked_version().filter(|asked| versions.include(*asked)) {
+                Some(asked) if may_repeat && asked != version => version = asked,
+                None if failure.is_for_version() => {
+                    self.report_other_release(address);
+                    return reply;
+                }
+                _ => return reply,
+            }
+            may_repeat = false;
         }
     }
 
@@ -407,7 +414,7 @@ impl Peers {
         };
         let tells_time = match request {
             Request::Bundle(bundle) => bundle.is_read(),
-            other => matches!(other, Request::Read { .. } | Request::List(_) | Request::Batch(_)),
+            other => matches!(other, Request::ReadHints { .. } | Request::List(_)),
         };
         let time_ms = tells_time.then(|| self.runtime.shared_ms());
         let mark = Some(self.starts.own_mark());
@@ -430,12 +437,8 @@ impl Peers {
         let bytes = message.map_err(|_| PeerFailure::Refused(Refusal::NotServing))?;
         let (lane, deadline) = (outgoing.lane, outgoing.deadline);
         let sent_at = self.runtime.clock.steady();
-        let answer = self.transport.call(address, lane, Written { version, bytes }, deadline).await;
-        let bytes = answer.inspect_err(|error| {
-            if *error == CallError::NotSent(NotSentReason::NoCommonVersion) {
-                self.runtime.metrics.alarm("no-common-version");
-            }
-        })?;
+        let bytes =
+            self.transport.call(address, lane, Written { version, bytes }, deadline).await?;
         match decode_reply(&bytes, self.runtime.release.messages) {
             Ok((reply, aside)) if !self.admit_reply(outgoing, &reply, aside.mark) => {
                 Err(PeerFailure::WrongAnswer)

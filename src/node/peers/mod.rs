@@ -4,17 +4,19 @@ pub mod calls;
 pub mod membership;
 mod proofs;
 pub mod starts;
+mod versions;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::calls::{CallOptions, Outgoing};
 use self::membership::Membership;
 use self::starts::Starts;
-use crate::layout::{CurrentLayout, Layout, Peer};
+use crate::layout::{CurrentLayout, Peer};
 use crate::runtime::Runtime;
 use starling_peer::messages::{Asker, HealthNotice, Hello, Mark, Refusal, Reply, Request};
 use starling_peer::{Condition, PeerAddress, Transport};
@@ -42,6 +44,8 @@ pub struct Peers {
     pub transport: Arc<dyn Transport>,
     pub membership: Membership,
     pub starts: Starts,
+    /// The addresses at which an incompatible release was logged.
+    other_releases: Mutex<BTreeSet<PeerAddress>>,
     /// Weak to avoid a cycle: the learner calls peers itself.
     learner: OnceLock<Weak<dyn Learn>>,
     this: OnceLock<Weak<dyn ThisNode>>,
@@ -57,7 +61,16 @@ impl Peers {
         let starts = Starts::new(runtime, store);
         let (runtime, layout) = (Arc::clone(runtime), Arc::clone(layout));
         let (membership, learner) = (Membership::new(), OnceLock::new());
-        Self { runtime, layout, transport, membership, starts, learner, this: OnceLock::new() }
+        Self {
+            runtime,
+            layout,
+            transport,
+            membership,
+            starts,
+            other_releases: Mutex::default(),
+            learner,
+            this: OnceLock::new(),
+        }
     }
 
     /// Sets the component that adopts later cluster states. Call this once.
@@ -102,13 +115,6 @@ impl Peers {
     /// Takes a notice that the peer itself has sent.
     pub fn adopt_notice(&self, peer: &Peer, notice: HealthNotice) {
         self.runtime.generations.advance_if(|| peer.health.adopt(notice));
-    }
-
-    /// Whether most nodes run releases that are incompatible with this node's.
-    pub fn is_alone_for_its_release(&self, layout: &Layout) -> bool {
-        let is_foreign =
-            |peer: &&Arc<Peer>| self.transport.condition(&peer.address()) == Condition::Foreign;
-        layout.others().filter(is_foreign).count() > layout.peers.len() / 2
     }
 
     /// Whether to accept a reply. Rejects a reply from a peer process that a later boot has replaced, because the new

@@ -1,14 +1,33 @@
 //! The credentials that peers have proved to this node (correctness, section 22).
 
+use std::time::Duration;
+
+use tokio::time::Instant;
+
 use crate::layout::{Layout, Unproven};
 use crate::peers::Peers;
+use crate::peers::calls::Outgoing;
+use starling_peer::PeerAddress;
+use starling_peer::messages::{Abilities, Answer, Request, UpgradeAsk};
 use starling_protocol::cluster::Guard;
-use starling_types::{AuthMode, NodeId};
+use starling_types::{AuthMode, DataIncarnation, NodeId};
+
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Peers {
     /// Tells the transport whether it may use unproven connections. Call it with each new cluster state.
     pub fn follow_guard(&self) {
         self.transport.require_proof(self.layout.serves_unproven() == Unproven::None);
+    }
+
+    /// Asks a founding or joining node for its admin token, among other things.
+    pub async fn introduce(&self, address: &PeerAddress, to: DataIncarnation) -> Option<Abilities> {
+        let request = Request::Upgrade(UpgradeAsk::Introduce);
+        let control = Outgoing::control(request, Instant::now() + ASK_TIMEOUT);
+        match self.call_address(address, Outgoing { to: Some(to), ..control }).await {
+            Ok(Answer::Upgrade(abilities)) => Some(*abilities),
+            _ => None,
+        }
     }
 
     /// The other nodes with which this one has exchanged no proofs.

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -23,7 +22,7 @@ use starling_peer::messages::{Hello, Mark, Opinion, PastBoot, StartReport, lacks
 use starling_protocol::changes::Witness;
 use starling_protocol::cluster::ClusterNode;
 use starling_storage::Store;
-use starling_types::{DataIncarnation, STARTS_SINCE};
+use starling_types::DataIncarnation;
 
 /// Messages may arrive out of order for this long. A message is rejected if its sender had already reported a higher
 /// disk position this long ago.
@@ -44,9 +43,6 @@ pub enum Registration {
     Lacking,
     /// A later start is registered.
     Replaced,
-    /// The peer's data directory has no record of a start that this node has seen, so it was rolled back. Nothing was
-    /// registered. Only occurs below feature level 2.
-    RolledBack,
 }
 
 /// This node's knowledge of one peer's data directory.
@@ -83,8 +79,6 @@ impl KnownStart {
 pub struct Starts {
     runtime: Arc<Runtime>,
     store: Arc<dyn Store>,
-    /// The cluster is at feature level 2 or above.
-    is_enforced: AtomicBool,
     known: Mutex<BTreeMap<DataIncarnation, KnownStart>>,
     /// Sequence numbers of writes that only stored data about peers. The disk position that this node reports ignores
     /// them. Otherwise two idle nodes would store each other's positions forever.
@@ -99,7 +93,6 @@ impl Starts {
         Self {
             runtime: Arc::clone(runtime),
             store,
-            is_enforced: AtomicBool::new(false),
             known: Mutex::new(
                 notes.map(|note| (note.incarnation, KnownStart::new(note))).collect(),
             ),
@@ -108,14 +101,8 @@ impl Starts {
         }
     }
 
-    /// Whether the cluster's feature level enables checks of disk positions, and address changes.
-    pub fn is_enforced(&self) -> bool {
-        self.is_enforced.load(Ordering::Relaxed)
-    }
-
-    /// Applies a new layout: adopts its feature level, and updates the addresses of peers that have moved.
+    /// Applies a new layout: updates the addresses of peers that have moved.
     pub fn follow(&self, layout: &Layout) {
-        self.is_enforced.store(layout.state.features.level() >= STARTS_SINCE, Ordering::Relaxed);
         let known = self.known.lock();
         for peer in layout.others() {
             if let Some(address) =
@@ -160,7 +147,7 @@ impl Starts {
     /// Whether to accept a message, given its sender's boot and disk position. If so, records the position. Otherwise
     /// schedules a greeting, which tells the peer why it was refused.
     pub fn admit(&self, from: DataIncarnation, mark: Option<Mark>) -> bool {
-        let Some(mark) = mark.filter(|_| self.is_enforced()) else { return true };
+        let Some(mark) = mark else { return true };
         let mut all = self.known.lock();
         let Some(known) = all.get_mut(&from) else { return true };
         let note = &mut known.note;
@@ -207,12 +194,10 @@ impl Starts {
             }
             let is_made_up = !known.note.is_lacking || report.restored > seen.start.number;
             let is_lacking = !is_made_up || !report.covers(hello, seen);
-            registration = match (self.is_enforced(), start < seen.start, is_lacking) {
-                (true, true, _) => return Registration::Replaced,
-                (false, true, _) | (false, _, true) => return Registration::RolledBack,
-                (true, false, true) => Registration::Lacking,
-                (_, false, false) => Registration::New,
-            };
+            if start < seen.start {
+                return Registration::Replaced;
+            }
+            registration = if is_lacking { Registration::Lacking } else { Registration::New };
             let (mark, before) = (Mark { start, position: 0 }, Some(seen.start));
             let note = PeerNote { mark, before, is_lacking, ..known.note.clone() };
             *known = KnownStart { is_heard_before: known.is_heard, ..KnownStart::new(note) };
@@ -222,11 +207,10 @@ impl Starts {
         registration
     }
 
-    /// The peer's previous boot, if this node can vouch for it. At feature level 2, this process must have heard from
+    /// The peer's previous boot, if this node can vouch for it. This process must have heard from
     /// that boot itself. Stored data is not enough, because this node's disk may have been restored too.
     pub fn confirmed_start(&self, peer: &Peer) -> Option<PastBoot> {
-        let trusts_disk =
-            !self.is_enforced() || self.runtime.instruments.has(PlantedBug::StopConfirmedFromDisk);
+        let trusts_disk = self.runtime.instruments.has(PlantedBug::StopConfirmedFromDisk);
         self.with(peer.incarnation, |known| {
             known.note.before.filter(|_| trusts_disk || known.is_heard_before)
         })?
@@ -237,9 +221,9 @@ impl Starts {
         self.with(peer.incarnation, |known| known.note.clone())
     }
 
-    /// A peer's last known boot and disk position, and whether it has lost writes; `None` below feature level 2.
+    /// A peer's last known boot and disk position, and whether it has lost writes.
     pub fn opinion_of(&self, peer: &Peer) -> Option<Opinion> {
-        let note = self.note_of(peer).filter(|_| self.is_enforced())?;
+        let note = self.note_of(peer)?;
         Some(Opinion { mark: note.mark, is_lacking: note.is_lacking })
     }
 
@@ -284,7 +268,7 @@ impl Starts {
     pub fn claimed_address(&self, peer: &Peer) -> Option<PeerAddress> {
         let claimed =
             self.with(peer.incarnation, |known| known.recent_report()?.address.clone())?;
-        claimed.filter(|claimed| self.is_enforced() && *claimed != peer.address())
+        claimed.filter(|claimed| *claimed != peer.address())
     }
 
     /// Where a node of a cluster state is reached now.

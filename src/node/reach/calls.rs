@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
@@ -14,12 +13,12 @@ use crate::peers::Peers;
 use crate::peers::calls::{CallOptions, PeerFailure};
 use crate::runtime::Phase;
 use starling_peer::messages::{
-    Answer, Bundle, Carried, KeyAsk, KeyReply, KeyRequest, Packed, Part, Refusal, Reply, Request,
-    Versioned, pack_requests, unpack_reply,
+    Answer, Bundle, Carried, KeyAnswer, KeyAsk, KeyReply, KeyRequest, Part, Refusal, Request,
+    Versioned,
 };
 use starling_protocol::quorum::ReplicaIndex;
 use starling_storage::BoxFuture;
-use starling_types::{BUNDLES_SINCE, FeatureLevel, KeyPath, ReplicationFactor, RequestId};
+use starling_types::{KeyPath, ReplicationFactor, RequestId};
 
 /// The size limit of one message, so that it does not block other messages for long.
 const MAX_BYTES: usize = 1 << 20;
@@ -34,7 +33,28 @@ const USUAL_KEYS: usize = 32;
 const NEW_REPLICA_AFTER: Duration = Duration::from_millis(20);
 
 /// The result of a call.
-pub type Answered = Result<Answer, PeerFailure>;
+pub type Answered = Result<CallAnswer, PeerFailure>;
+
+/// The response to a [`Question`].
+#[derive(Clone, Debug)]
+pub enum CallAnswer {
+    Key(KeyAnswer),
+    Other(Answer),
+}
+
+impl From<Answer> for CallAnswer {
+    /// Gives a fallback's responses the form of a replica's.
+    fn from(answer: Answer) -> Self {
+        match answer {
+            Answer::Record(record, purge) => Self::Key(KeyAnswer::Record(record, purge)),
+            Answer::Outline(outline) => Self::Key(KeyAnswer::Outline(outline)),
+            Answer::Heads(heads) => Self::Key(KeyAnswer::Heads(heads)),
+            Answer::Digest(digest) => Self::Key(KeyAnswer::Digest(digest)),
+            Answer::Kept => Self::Key(KeyAnswer::Merged),
+            other => Self::Other(other),
+        }
+    }
+}
 
 /// Calls in flight. Each has a tag, which is returned with its response.
 ///
@@ -139,7 +159,8 @@ impl Question {
             }
             Self::Other(request, own) => {
                 let request_id = own.or_else(|| terms.request_id.clone());
-                Box::pin(peers.call(&terms.at, peer, request, terms.deadline, request_id)).await
+                let call = peers.call(&terms.at, peer, request, terms.deadline, request_id);
+                Box::pin(call).await.map(CallAnswer::from)
             }
         }
     }
@@ -365,7 +386,7 @@ fn call<'a>(
     terms: &'a CallOptions,
     peer: &'a Peer,
     request: Request,
-) -> impl Future<Output = Answered> + 'a {
+) -> impl Future<Output = Result<Answer, PeerFailure>> + 'a {
     peers.call(&terms.at, peer, request, terms.deadline, terms.request_id.clone())
 }
 
@@ -376,19 +397,13 @@ async fn call_bundle(
     peer: &Peer,
     bundle: Bundle,
 ) -> Vec<Answered> {
-    let (count, level) = (bundle.requests.len(), peers.layout.level());
-    let answers = if level < BUNDLES_SINCE && peers.this_if(peer).is_none() {
-        Box::pin(call_unbundled(peers, terms, peer, bundle, level)).await
-    } else {
-        match call(peers, terms, peer, Request::Bundle(bundle)).await {
-            Ok(Answer::Bundle(replies)) if replies.len() == count => {
-                let answered =
-                    |reply: KeyReply| reply.map(Answer::from).map_err(PeerFailure::Refused);
-                replies.into_iter().map(answered).collect()
-            }
-            other => return vec![Err(other.err().unwrap_or(PeerFailure::WrongAnswer)); count],
-        }
+    let count = bundle.requests.len();
+    let replies = match call(peers, terms, peer, Request::Bundle(bundle)).await {
+        Ok(Answer::Bundle(replies)) if replies.len() == count => replies,
+        other => return vec![Err(other.err().unwrap_or(PeerFailure::WrongAnswer)); count],
     };
+    let answered = |reply: KeyReply| reply.map(CallAnswer::Key).map_err(PeerFailure::Refused);
+    let answers: Vec<Answered> = replies.into_iter().map(answered).collect();
     let mut is_stale = false;
     for answer in &answers {
         match answer {
@@ -401,37 +416,6 @@ async fn call_bundle(
         Box::pin(peers.catch_up(&terms.at, peer, terms.deadline)).await;
     }
     answers
-}
-
-/// Sends a bundle in the messages of a feature level that has no bundles.
-async fn call_unbundled(
-    peers: &Arc<Peers>,
-    terms: &CallOptions,
-    peer: &Peer,
-    Bundle { requests, may_wait }: Bundle,
-    level: FeatureLevel,
-) -> Vec<Answered> {
-    let requests: Vec<Request> = requests.into_iter().map(|it| it.ask.unbundled(level)).collect();
-    let alone = |request| call(peers, terms, peer, request);
-    if may_wait || level.get() == 0 {
-        return join_all(requests.into_iter().map(alone)).await;
-    }
-    let failure = match alone(pack_requests(&requests)).await {
-        Ok(Answer::Batch(replies)) if replies.len() == requests.len() => {
-            return replies.iter().map(unpacked).collect();
-        }
-        other => other.err().unwrap_or(PeerFailure::WrongAnswer),
-    };
-    // The peer has just been sent this epoch. It has recorded the operation ids of forwarded writes, and would refuse
-    // those as duplicates.
-    if failure == PeerFailure::Refused(Refusal::Unlearnt) && !requests[0].may_forward() {
-        return join_all(requests.into_iter().map(alone)).await;
-    }
-    vec![Err(failure); requests.len()]
-}
-
-fn unpacked(reply: &Packed<Reply>) -> Answered {
-    unpack_reply(reply).map_err(|_| PeerFailure::WrongAnswer)?.map_err(PeerFailure::Refused)
 }
 
 /// Combines list requests that differ only in their vnode into one request. Once the response reaches its size limits,
@@ -452,7 +436,8 @@ async fn call_lists(
     match call(peers, terms, peer, joined.expect("a message has a request")).await {
         Ok(Answer::Listed(pages)) => {
             let mut pages = pages.into_iter();
-            (0..count).map(|_| Ok(Answer::Listed(pages.next().into_iter().collect()))).collect()
+            let next = |_| Ok(Answer::Listed(pages.next().into_iter().collect()).into());
+            (0..count).map(next).collect()
         }
         Ok(_) => vec![Err(PeerFailure::WrongAnswer); count],
         Err(failure) => vec![Err(failure); count],

@@ -13,7 +13,6 @@ use crate::layout::{CurrentLayout, Layout, Peer, Place};
 use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::peers::calls::PeerFailure;
-use crate::reach::Answered;
 use crate::replica::merge::Records;
 use crate::replica::{HintStore, Replica};
 use starling_peer::messages::{Answer, PurgeAnswer, Refusal, Request, SameRoot};
@@ -153,7 +152,7 @@ impl Reach {
         layout: &Arc<Layout>,
         peer: &Peer,
         request: Request,
-    ) -> Answered {
+    ) -> Result<Answer, PeerFailure> {
         self.peers.call_in_ring(layout, peer, &request, self.holder_deadline()).await
     }
 

@@ -172,7 +172,7 @@ impl Repair {
     }
 
     /// The most that this node reads for one list of a peer. It exceeds what the peer has read by a page at least, so a
-    /// full page has keys that the peer lacks. Below feature level 4, a list may be longer than a page.
+    /// full page has keys that the peer lacks.
     pub(super) fn page_beyond(&self, theirs: &[(KeyPath, u64)]) -> ScanLimit {
         let page = self.runtime.instruments.listed_page();
         let bytes = theirs.iter().map(|(path, _)| path_bytes(path) as usize + BYTES_BESIDE_A_PATH);

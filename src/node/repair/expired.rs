@@ -32,7 +32,7 @@ use starling_peer::messages::{ExpiredKey, PurgeKey, PurgeOrder, Refusal};
 use starling_protocol::cluster::StateStamp;
 use starling_storage::schema::{dated, dated_until, parse_noted_key};
 use starling_storage::{ReadError, ScanLimit, Space};
-use starling_types::{Bucket, FREEING_SINCE, VnodeId};
+use starling_types::{Bucket, VnodeId};
 
 /// The grace period while a disk runs full: the lowest `gc_grace` outside of tests.
 const SHORT_GRACE: Duration = Duration::from_secs(120);
@@ -100,15 +100,8 @@ impl Recurring for Freeing {
 impl Repair {
     async fn free_all(self: &Arc<Self>, report: &Report) -> Result<RoundOutcome, ReadError> {
         let layout = self.layout.get().expect("only a serving node frees values");
-        if layout.state.features.level() < FREEING_SINCE
-            || self
-                .disk
-                .store
-                .scan(Space::Deletes, dated(), ScanLimit::ONE)
-                .await?
-                .entries
-                .is_empty()
-        {
+        let first = self.disk.store.scan(Space::Deletes, dated(), ScanLimit::ONE).await?;
+        if first.entries.is_empty() {
             return Ok(RoundOutcome::Done);
         }
         let (mut pace, mut outcome) = (Pace::new(&self.runtime, 0), RoundOutcome::Done);
@@ -184,11 +177,8 @@ impl Repair {
             DeletedKind::Tombstones | DeletedKind::Husk | DeletedKind::Dated => false,
         };
         let is_due = is_before_purge && self.time_since_ms(noted.from_ms) >= grace_ms + patience_ms;
-        let can_ask = || {
-            self.links.rank_readers.has_sites_of(layout, bucket)
-                && self.links.may_purge(layout, bucket)
-        };
-        (is_due && can_ask()).then(|| (Place::new(noted.vnode, noted.path), key.clone()))
+        (is_due && self.links.may_purge(layout, bucket))
+            .then(|| (Place::new(noted.vnode, noted.path), key.clone()))
     }
 
     /// Looks up the records of entries, and removes the entries that are stale.

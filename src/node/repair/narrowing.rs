@@ -13,7 +13,7 @@ use crate::replica::trees::Digests;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, Refusal, Reply, Request};
 use starling_protocol::merkle::{LeafPart, PARTS, differing, packed, unpacked};
-use starling_types::{KeyRange, LARGE_NODES_SINCE, VnodeId};
+use starling_types::{KeyRange, VnodeId};
 
 /// A part with at most this many keys is listed. Its list is then about as long as the hashes of a split.
 const LISTED_KEYS: usize = 6;
@@ -44,11 +44,8 @@ impl Parcel<'_> {
         paths: &KeyRange,
     ) -> Result<Vec<ListedPart>, Failure> {
         let instruments = &self.repair.runtime.instruments;
-        let can_narrow = self.repair.layout.level() >= LARGE_NODES_SINCE;
         let is_large = |it: &mut ListedPart| {
-            can_narrow
-                && it.part.can_split()
-                && it.entries.len() > instruments.listed_keys(LISTED_KEYS)
+            it.part.can_split() && it.entries.len() > instruments.listed_keys(LISTED_KEYS)
         };
         let mut listed = Vec::new();
         loop {

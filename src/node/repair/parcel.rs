@@ -25,8 +25,8 @@ use crate::runtime::pace::Pace;
 use starling_peer::messages::{Answer, Carried, KeysAnswer, KeysOfVnode, Refusal, Request};
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::merkle::{LeafIndex, LeafPart};
-use starling_storage::{KeyRange, ReadError, ScanLimit, Syncing};
-use starling_types::{KeyPath, LARGE_NODES_SINCE, VnodeId};
+use starling_storage::{KeyRange, ReadError, Syncing};
+use starling_types::{KeyPath, VnodeId};
 
 /// The limit of follow-up messages per vnode in one comparison, which bounds the work that a faulty peer can cause. The
 /// next comparison does the rest.
@@ -177,22 +177,16 @@ impl<'a> Parcel<'a> {
     }
 
     async fn read(&self, leaves: &[Leaf], paths: &KeyRange) -> Result<LeafPage, ReadError> {
-        let Repair { replica, runtime, layout, .. } = &**self.repair;
+        let Repair { replica, runtime, .. } = &**self.repair;
         let limit = runtime.instruments.listed_page();
-        let page = match replica.trees.entries_of(leaves, paths, limit).await {
+        match replica.trees.entries_of(leaves, paths, limit).await {
             // Some vnode can't be read, so the first one is read by itself.
             Err(_) => {
                 let of_first = leaves.iter().take_while(|(vnode, _)| *vnode == leaves[0].0);
-                replica.trees.entries_of(&leaves[..of_first.count()], paths, limit).await?
+                replica.trees.entries_of(&leaves[..of_first.count()], paths, limit).await
             }
-            Ok(page) => page,
-        };
-        if page.whole.is_empty() && layout.level() < LARGE_NODES_SINCE {
-            // Older releases compare only whole leaves.
-            let all = ScanLimit { entries: usize::MAX, bytes: usize::MAX };
-            return replica.trees.entries_of(&leaves[..1], paths, all).await;
+            page => page,
         }
-        Ok(page)
     }
 
     pub(super) async fn call(&self, request: Request) -> Result<Answer, Failure> {

@@ -18,7 +18,7 @@ use starling_peer::messages::{Answer, PurgeAnswer, PurgeKey, PurgeOrder, Refusal
 use starling_protocol::causality::Record;
 use starling_protocol::cluster::StateStamp;
 use starling_storage::Space;
-use starling_types::{KeyPath, LARGE_NODES_SINCE, VnodeId};
+use starling_types::{KeyPath, VnodeId};
 
 /// An edit reads the whole record, and keeps its key locked until the batch ends.
 const BYTES_AT_ONCE: u64 = 8 << 20;
@@ -96,11 +96,9 @@ impl Repair {
                     .enter_purge(vnode, number)
                     .await
                     .map_err(|_| Refusal::StoreFailed)?;
-                if self.layout.level() >= LARGE_NODES_SINCE {
-                    // The search for hints fsyncs this before it confirms anything.
-                    let noted = self.disk.directory().note_fence(vnode, *at, number);
-                    noted.await.map_err(|_| Refusal::StoreFailed)?;
-                }
+                // The search for hints fsyncs this before it confirms anything.
+                let noted = self.disk.directory().note_fence(vnode, *at, number);
+                noted.await.map_err(|_| Refusal::StoreFailed)?;
                 let none = self
                     .replica
                     .hints

@@ -18,7 +18,7 @@ use starling_peer::messages::Carried;
 use starling_protocol::merkle::{LeafIndex, Shape};
 use starling_storage::schema::split_tree_key;
 use starling_storage::{Batch, BatchEntry, Entries, KeyRange, Prepared, ScanLimit, Space};
-use starling_types::{Bucket, LARGE_NODES_SINCE, NodeId, VnodeId};
+use starling_types::{Bucket, NodeId, VnodeId};
 
 /// Larger records are merged, because the store may keep them in value files.
 const LARGEST_RECORD: usize = 32 << 10;
@@ -53,11 +53,7 @@ impl Bulk {
     /// `None` if this node should merge all records that it receives in this layout.
     pub fn begin(layout: &Layout, vnode: VnodeId) -> Option<Self> {
         let is_new = layout.own_vnodes().is_empty();
-        (is_new && layout.state.features.level() >= LARGE_NODES_SINCE).then(|| Self {
-            vnode,
-            records: Vec::new(),
-            bytes: 0,
-        })
+        is_new.then(|| Self { vnode, records: Vec::new(), bytes: 0 })
     }
 
     /// About how much memory the records take.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::layout::Layout;
 use crate::replica::Replica;
-use starling_peer::messages::{Answer, BucketCensus, BucketCount, Refusal, Reply};
+use starling_peer::messages::{BucketCensus, BucketCount, Refusal};
 use starling_protocol::causality::{Liveness, Outline, Resolve};
 use starling_protocol::cluster::StateStamp;
 use starling_storage::schema::{bucket_range, parse_record_key, vnode_range};
@@ -74,18 +74,6 @@ impl BucketSample {
 }
 
 impl Replica {
-    /// Like [`Self::census`], for a node that knows nothing of expired bytes.
-    pub async fn answer_census(
-        &self,
-        at: &StateStamp,
-        vnodes: Vec<VnodeId>,
-        deadline: Instant,
-    ) -> Reply {
-        let counts = self.census(at, vnodes, deadline).await?.into_iter();
-        let live = counts.map(|(bucket, count)| (bucket, count.live));
-        Ok(Answer::Census(live.filter(|(_, count)| count.keys > 0).collect()))
-    }
-
     /// Counts the keys and the expired bytes in some of this node's vnodes.
     pub async fn census(
         &self,

@@ -10,7 +10,6 @@ use crate::replica::sizes::SizeChange;
 use crate::replica::tree_entry::{TreeEntry, TreeEntryChange};
 use starling_peer::messages::Refusal;
 use starling_storage::{Batch, Space, Syncing};
-use starling_types::SITE_HISTORY_SINCE;
 use std::sync::Arc;
 
 impl Replica {
@@ -59,8 +58,7 @@ impl Replica {
 
     /// The traces of a record that is about to be dropped. `None` unless its bucket is shared.
     async fn traces_of(&self, place: &Place, entry: TreeEntry) -> Option<LostRecord> {
-        let level = self.layout.get()?.state.features.level();
-        if level < SITE_HISTORY_SINCE || !self.layout.is_shared(&place.path.bucket) {
+        if !self.layout.is_shared(&place.path.bucket) {
             return None;
         }
         let digest = match entry {

@@ -16,7 +16,7 @@ use starling_protocol::causality::Outline;
 use starling_protocol::cluster::ClusterState;
 use starling_storage::schema::{bucket_range, parse_record_key};
 use starling_storage::{Batch, CommitError, KeyRange, ScanLimit, Space};
-use starling_types::{ActorId, Bucket, LARGE_NODES_SINCE, Order, VnodeId};
+use starling_types::{ActorId, Bucket, Order, VnodeId};
 
 /// How many records one batch removes. Keys share locks, so writes to other buckets may have to wait for the batch.
 const REMOVED_TOGETHER: usize = 256;
@@ -126,8 +126,7 @@ impl Replica {
         // The end of a drop removes these rows as a whole.
         let keeps_rows = !features.is_dropping(bucket)
             && (features.feed(bucket).is_some() || !features.indexes(bucket).is_empty());
-        features.level() >= LARGE_NODES_SINCE
-            && !keeps_rows
+        !keeps_rows
             && records as u64 * SWEPT_FOR_EACH_REMOVED > self.disk.store.statistics().estimated_keys
     }
 

@@ -132,7 +132,7 @@ impl HintStore {
             let _ = record.merge(&kept);
         }
         let hint = Hint { record: Some(record.to_stored_bytes()), is_counted: true, since_ms };
-        let value = hint.encode_with_origin(self.replica.hints.origin());
+        let value = hint.encode_with_origin(Some(self.replica.hints.origin()));
         let bytes = (key.len() + value.len()) as u64;
         let replaced = before.map_or(0, |before| (key.len() + before.len()) as u64);
         let others = self.replica.hints.bytes().saturating_sub(replaced);

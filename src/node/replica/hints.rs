@@ -31,12 +31,12 @@ use starling_peer::messages::Refusal;
 use starling_protocol::causality::{Dot, Record};
 use starling_storage::schema::{hint_key, hints_for_vnode, parse_hint_key};
 use starling_storage::{Batch, EngineError, KeyRange, ReadError, ScanLimit, Space, frame};
-use starling_types::{KeyPath, LARGE_NODES_SINCE, NodeId, PurgeNumber, ReplicationFactor, VnodeId};
+use starling_types::{KeyPath, NodeId, PurgeNumber, ReplicationFactor, VnodeId};
 
 /// The format of a [`Hint`] alone.
 const HINT_FORMAT: u8 = 1;
 
-/// The format of a [`Hint`] with its [`HintOrigin`]. It needs feature level 4.
+/// The format of a [`Hint`] with its [`HintOrigin`].
 const ORIGIN_FORMAT: u8 = 2;
 
 /// How many hints are read at once.
@@ -334,11 +334,10 @@ impl Hints {
         found.map_or(true, |page| !page.entries.is_empty())
     }
 
-    /// The origin of a hint that is stored now; `None` below feature level 4. Needs the key's lock and `writing`.
-    pub(super) fn origin(&self) -> Option<HintOrigin> {
-        let layout = self.layout.get().filter(|_| self.layout.level() >= LARGE_NODES_SINCE)?;
-        let drop = layout.state.features.drops().finished();
-        Some(HintOrigin { drop, sequence: self.disk.store.last_sequence() })
+    /// The origin of a hint that is stored now. Needs the key's lock and `writing`.
+    pub(super) fn origin(&self) -> HintOrigin {
+        let drop = self.layout.of_state(|state| state.features.drops().finished());
+        HintOrigin { drop: drop.unwrap_or_default(), sequence: self.disk.store.last_sequence() }
     }
 
     /// Whether no hint is kept here for any key of a partition.
@@ -352,10 +351,7 @@ impl Hints {
         }
         // Fsync, so that removed hints can't reappear after a power cut. The fsync must follow the scan, to cover every
         // removal that the scan saw.
-        let synced = match now {
-            Some(now) => self.disk.directory().note_hintless(vnode.partition, now.sequence).await,
-            None => self.disk.store.sync().await,
-        };
+        let synced = self.disk.directory().note_hintless(vnode.partition, now.sequence).await;
         synced.inspect_err(|_| self.disk.check()).map_err(|error| ReadError::Io {
             space: Space::Hints,
             cause: EngineError::new(&error),

@@ -152,10 +152,10 @@ impl Replica {
 
     /// Declares all indexes built and all feeds searched, if this node has no records: later ones get their rows when they
     /// are stored. Otherwise a new node would look for each bucket in each partition. Call this before the node serves.
-    pub async fn skip_scans_if_empty(&self, layout: &Layout) -> Result<(), CommitError> {
+    pub async fn skip_scans_if_empty(&self) -> Result<(), CommitError> {
         let mut batch = Batch::default();
         let indexes = self.indexes.end_builds(&mut batch);
-        let feeds = self.feeds.end_searches(&mut batch, layout);
+        let feeds = self.feeds.end_searches(&mut batch);
         let is_empty = async || {
             let first = self.disk.store.scan(Space::Records, KeyRange::all(), ScanLimit::ONE).await;
             first.is_ok_and(|page| page.entries.is_empty())

@@ -1,5 +1,5 @@
-//! How far incomplete vnodes have read their other replicas (correctness, section 3, incomplete vnodes). From feature
-//! level 4 on it is stored, so that a restart repeats at most a page.
+//! How far incomplete vnodes have read their other replicas (correctness, section 3, incomplete vnodes). It is
+//! stored, so that a restart repeats at most a page.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::layout::{Layout, Peer};
 use starling_protocol::cluster::RingVersion;
 use starling_storage::schema::MetaKey;
 use starling_storage::{Batch, Space, Store, frame};
-use starling_types::{DataIncarnation, KeyPath, LARGE_NODES_SINCE, NodeId, VnodeId};
+use starling_types::{DataIncarnation, KeyPath, NodeId, VnodeId};
 
 /// The format of a [`Refilled`].
 const FORMAT: u8 = 1;
@@ -28,9 +28,6 @@ pub enum ReadSoFar {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Refilled {
     ring: RingVersion,
-    /// The cluster has the feature level to store it.
-    #[serde(skip)]
-    is_stored: bool,
     replicas: BTreeMap<(NodeId, DataIncarnation), ReadSoFar>,
 }
 
@@ -51,8 +48,7 @@ impl Refilled {
     pub fn go_on(earlier: Option<Self>, layout: &Layout) -> Self {
         let ring = layout.state.ring_version();
         let replicas = earlier.filter(|it| it.ring == ring).map(|it| it.replicas);
-        let is_stored = layout.state.features.level() >= LARGE_NODES_SINCE;
-        Self { ring, is_stored, replicas: replicas.unwrap_or_default() }
+        Self { ring, replicas: replicas.unwrap_or_default() }
     }
 
     pub fn of(&self, peer: &Peer) -> ReadSoFar {
@@ -63,10 +59,10 @@ impl Refilled {
         self.replicas.insert((peer.id.clone(), peer.incarnation), read);
     }
 
-    /// The batch that stores this progress; `None` below feature level 4.
-    pub(super) fn batch(&self, vnode: VnodeId) -> Option<Batch> {
+    /// The batch that stores this progress.
+    pub(super) fn batch(&self, vnode: VnodeId) -> Batch {
         let mut batch = Batch::default();
         batch.put(Space::Meta, MetaKey::Refill(vnode), frame::encode(FORMAT, self));
-        self.is_stored.then_some(batch)
+        batch
     }
 }

@@ -315,8 +315,8 @@ impl Vnodes {
             }
             holds
         });
-        if let Some(batch) = refilled.batch(vnode).filter(|_| holds) {
-            self.disk.commit(batch, Syncing::Later).await?;
+        if holds {
+            self.disk.commit(refilled.batch(vnode), Syncing::Later).await?;
         }
         Ok(holds)
     }

@@ -91,8 +91,8 @@ pub struct Upgraded {
     /// The last boot that updated this value. Older releases don't update it. So if it is not the previous boot, an
     /// older release has run since.
     boot: BootNumber,
-    /// No older release ever opened the directory.
-    pub is_first: bool,
+    /// Always false. Kept because the fields of a stored value never change.
+    is_first: bool,
 }
 
 impl Upgraded {
@@ -103,10 +103,8 @@ impl Upgraded {
         this: BootNumber,
         (level, now_ms): (FeatureLevel, u64),
     ) -> Self {
-        let Some(previous) = previous else {
-            return Self { level, since_ms: now_ms, boot: this, is_first: true };
-        };
-        match kept.filter(|kept| kept.boot == previous.this.number && kept.level == level) {
+        let previous = previous.map(|previous| previous.this.number);
+        match kept.filter(|kept| Some(kept.boot) == previous && kept.level == level) {
             Some(kept) => Self { boot: this, ..kept },
             None => Self { level, since_ms: now_ms, boot: this, is_first: false },
         }
@@ -135,14 +133,14 @@ pub struct Opened {
     pub recovered: Option<StateStamp>,
     /// Actors that were created before the boot with this number are retired.
     pub actor_era: BootNumber,
-    /// The period in which no older release has opened the directory; `None` for release 0.1.0.
-    pub upgraded: Option<Upgraded>,
+    /// The period in which no older release has opened the directory.
+    pub upgraded: Upgraded,
     /// The directory's history up to this start.
     pub lineage: Lineage,
     /// The stored notes about peers.
     pub peers: Vec<PeerNote>,
     /// The end of the last start that a majority has accepted. If the directory is a copy, it counts as made then.
-    /// `None` below feature level 4.
+    /// `None` if the stored feature level is below 4.
     pub last_accepted: Option<CopiedIn>,
     /// Set if the directory was ever started with `--new-cluster`.
     pub renewal: Option<Renewal>,

@@ -3,8 +3,9 @@
 //! Like `tokio::sync::watch`, but tasks are woken in the order in which they began to wait. `watch`
 //! wakes them in a random order, and a simulation could not repeat a run.
 
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::Notify;
 
 /// Clones share the same value.
@@ -15,7 +16,6 @@ pub struct Watched<T> {
 
 #[derive(Debug)]
 struct WatchedValue<T> {
-    /// The standard lock, because its guard is part of a released signature.
     value: RwLock<T>,
     changed: Notify,
 }
@@ -35,12 +35,12 @@ impl<T> Watched<T> {
 
     /// The current value. Don't hold the guard for long: it blocks updates.
     pub fn borrow(&self) -> RwLockReadGuard<'_, T> {
-        self.shared.value.read().unwrap_or_else(PoisonError::into_inner)
+        self.shared.value.read()
     }
 
     /// Changes the value. Wakes the waiting tasks if `change` returns true.
     pub(crate) fn change(&self, change: impl FnOnce(&mut T) -> bool) {
-        let mut value = self.shared.value.write().unwrap_or_else(PoisonError::into_inner);
+        let mut value = self.shared.value.write();
         let is_changed = change(&mut value);
         drop(value);
         if is_changed {

@@ -204,7 +204,7 @@ impl Node {
     /// them.
     pub(crate) fn why_unsure(&self) -> Option<String> {
         let layout = self.layout.get()?;
-        if self.cluster.upgrades.is_setting_up() {
+        if self.access.is_founding() {
             return Some("The cluster has just formed, and is being set up.".into());
         }
         let unheard = self.unheard(&layout);
@@ -235,15 +235,14 @@ impl Node {
             Phase::Serving if self.first_state.is_merging.load(Ordering::Relaxed) => {
                 "the folders of the new cluster are being merged; `starling cluster status` shows how far".into()
             }
-            Phase::Serving if self.cluster.upgrades.is_setting_up() => {
+            Phase::Serving if self.access.is_founding() => {
                 "the cluster has just formed and is being set up; retry in a moment".into()
             }
             Phase::Serving => {
                 let layout = self.layout.get().expect("a serving node has a layout");
                 if self.peers.is_alone_for_its_release(&layout) {
                     return Readiness::NotReady(
-                        "most nodes run releases that are too far from this one's to work with it; \
-                         upgrade through the releases in between"
+                        "most nodes run releases that can't work with this one; see docs/upgrades.md"
                             .into(),
                     );
                 }

@@ -31,8 +31,8 @@ use starling_api::buckets::BucketContents;
 use starling_protocol::causality::{Context, ContextToken, SessionSeal};
 use starling_protocol::operation::{OperationError, WriteAnswer};
 use starling_types::{
-    AuthMode, Bucket, Epoch, HISTORY_AGES_SINCE, InvitationId, Key, KeyPath, Limits, NodeId,
-    RequestId, Serial, SiteName, TokenId,
+    AuthMode, Bucket, Epoch, InvitationId, Key, KeyPath, Limits, NodeId, RequestId, Serial,
+    SiteName, TokenId,
 };
 
 /// Runs some operations one per call, such as those on exact buckets, and all others as one batch. The results are in the
@@ -120,12 +120,6 @@ impl Service for Arc<Node> {
         if self.exact.has(&write.mutation.path.bucket) {
             return Box::pin(self.exact.write(write));
         }
-        if self.sharing.must_confirm(&write) {
-            return Box::pin(async move {
-                self.sharing.confirm_yielding(&write.mutation.path.bucket).await?;
-                self.write(write).await
-            });
-        }
         let (bucket, writes) = (write.mutation.path.bucket.clone(), vec![write]);
         Box::pin(async move {
             let answer = self.coordinator.write_all(writes).await.swap_remove(0);
@@ -157,7 +151,7 @@ impl Service for Arc<Node> {
     ) -> BoxFuture<'_, Vec<Result<WriteAnswer, OperationError>>> {
         Box::pin(by_kind(
             writes,
-            |write| self.exact.has(&write.mutation.path.bucket) || self.sharing.must_confirm(write),
+            |write| self.exact.has(&write.mutation.path.bucket),
             |write| self.write(write),
             move |writes| async move {
                 let buckets: Vec<Bucket> =
@@ -228,7 +222,6 @@ impl Service for Arc<Node> {
         key: Option<&Key>,
     ) -> Result<Session, TokenFailure> {
         let layout = self.layout.serving()?;
-        layout.require_sessions()?;
         let opened = self.layout.session_seal(&layout).open(token, bucket, key);
         if opened.is_none() && key.is_none() && !self.exact.has(bucket) {
             return Err(only_in_exact_lists(bucket).into());
@@ -439,11 +432,7 @@ impl Service for Arc<Node> {
         Box::pin(async move {
             let layout = self.layout.serving()?;
             let buckets = ages_ms.as_ref().map(|ages| ages.keys().cloned().collect());
-            // Below the level, an age would be sent to other nodes.
-            let features = &layout.state.features;
-            let is_watched = |bucket: &Bucket| {
-                features.level() >= HISTORY_AGES_SINCE && features.feed(bucket).is_some()
-            };
+            let is_watched = |bucket: &Bucket| layout.state.features.feed(bucket).is_some();
             self.overview.histories.note(ages_ms.unwrap_or_default(), is_watched);
             self.cluster.topology.expect_histories(buckets).await
         })
@@ -514,10 +503,6 @@ impl Service for Arc<Node> {
 
     fn readiness(&self) -> Readiness {
         self.readiness_view()
-    }
-
-    fn was_setting_up(&self, moment: Instant) -> bool {
-        self.cluster.upgrades.was_setting_up(moment)
     }
 
     fn epoch(&self) -> Epoch {

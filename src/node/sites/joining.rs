@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use super::contact::DESCRIBE;
-use super::yielding::reads_yielding_writes;
 use super::{LOCAL_TIMEOUT, Sharing};
 use crate::layout::Layout;
 use crate::operation::{
@@ -20,10 +19,10 @@ use crate::operation::{
 use crate::runtime::instruments::PlantedBug;
 use starling_api::replication::HexClusterId;
 use starling_peer::messages::{Answer, Request};
-use starling_protocol::causality::Resolve;
 use starling_protocol::cluster::sites::{Site, SiteListChange};
 use starling_protocol::pull::LinkId;
-use starling_types::{Bucket, ClusterId, SITES_SINCE, SiteName, YIELDING_SINCE};
+use starling_types::FeatureLevel;
+use starling_types::{Bucket, ClusterId, SiteName};
 
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -43,7 +42,6 @@ impl Sharing {
         address: &SiteAddress,
     ) -> Result<ClusterId, TopologyError> {
         let layout = self.parts.layout.serving()?;
-        require_level(&layout)?;
         let transport =
             self.links.transport().map_err(|failure| unreachable(name, &failure.to_string()))?;
         check_size(address)
@@ -72,10 +70,8 @@ impl Sharing {
                 "the URLs lead to different clusters; name only nodes of site {name}"
             )));
         }
-        if found.iter().all(|it| it.level < SITES_SINCE) {
-            return Err(TopologyError::LevelTooLow(format!(
-                "site {name} needs release 0.4.0 or later, and can share buckets"
-            )));
+        if found.iter().all(|it| it.level < FeatureLevel::OLDEST) {
+            return Err(TopologyError::OldSite(format!("site {name}")));
         }
         self.check_access(&layout, name, &Site { cluster, address: address.clone(), copies: 0 })
             .await?;
@@ -117,7 +113,6 @@ impl Sharing {
             has_documents,
         };
         for name in names.iter().flatten() {
-            require_level(&layout)?;
             change.after.insert(name.clone(), features.sites().named(name)?.cluster);
         }
         if !change.after.is_empty() && patch.is_exact().unwrap_or(features.exact(bucket).is_some())
@@ -146,17 +141,6 @@ impl Sharing {
         let was_undone = self.was_undone(layout, &(bucket.clone(), site.cluster), &theirs).await;
         if !is_new_there && !was_undone && !self.is_new(bucket).await? {
             return Err(conflict(self.advise(layout, bucket, name).await?));
-        }
-        let resolve = self.parts.layout.bucket_settings(layout, bucket).resolve;
-        if layout.state.features.level() >= YIELDING_SINCE
-            && (change.has_documents || resolve == Resolve::Lww)
-            && !reads_yielding_writes(&theirs)
-            && !self.is_new(bucket).await?
-        {
-            return Err(TopologyError::LevelTooLow(format!(
-                "bucket {bucket} may have touched keys, or writes of an undo or a restore. So site {name} needs release 0.6.0, and can \
-                 share it"
-            )));
         }
         let own: BTreeSet<_> = change
             .after
@@ -285,13 +269,6 @@ fn check_size(SiteAddress { urls, ca, token }: &SiteAddress) -> Result<(), Strin
         ));
     }
     Ok(())
-}
-
-fn require_level(layout: &Layout) -> Result<(), TopologyError> {
-    match layout.state.features.level() >= SITES_SINCE {
-        true => Ok(()),
-        false => Err(TopologyError::LevelTooLow("a cluster can have sites".into())),
-    }
 }
 
 fn conflict(why: String) -> TopologyError {

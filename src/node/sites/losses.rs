@@ -15,7 +15,6 @@ use crate::runtime::instruments::PlantedBug;
 use crate::start_error::StartError;
 use starling_protocol::pull::{PullId, PullNote};
 use starling_protocol::quorum::majority;
-use starling_types::SITE_HISTORY_SINCE;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -37,14 +36,11 @@ impl Sharing {
     pub async fn prepare(&self, may_have_lost: bool) -> Result<(), StartError> {
         let Some(layout) = self.sharing_layout() else { return Ok(()) };
         self.links.notes.load().await;
-        self.links.rank_readers.load().await;
         let directory = self.parts.disk.directory();
         let mut has_lost = directory.has_unreported_loss().await?;
         if may_have_lost && !has_lost && self.backing(&layout).await < Backing::Full {
             has_lost = true;
-            if layout.state.features.level() >= SITE_HISTORY_SINCE {
-                directory.note_unreported_loss(true).await?;
-            }
+            directory.note_unreported_loss(true).await?;
         }
         let has_lost = has_lost && !self.has(PlantedBug::LossUnreported);
         self.has_unreported_loss.store(has_lost, Ordering::SeqCst);

@@ -26,7 +26,6 @@ mod rejoining;
 mod responses;
 mod status;
 mod upkeep;
-mod yielding;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,7 +62,6 @@ pub struct Sharing {
     topology: Arc<Topology>,
     refill: Arc<Refill>,
     fetched: FetchCounts,
-    levels: yielding::SiteLevels,
     /// This node may have lost pulled records, and the pulls have not started over yet.
     has_unreported_loss: AtomicBool,
 }
@@ -85,7 +83,6 @@ impl Sharing {
             topology: Arc::clone(&cluster.topology),
             refill: Arc::clone(&transfer.refill),
             fetched: FetchCounts::default(),
-            levels: <_>::default(),
             has_unreported_loss: AtomicBool::new(false),
         }
     }

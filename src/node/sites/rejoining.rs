@@ -20,7 +20,7 @@ use starling_protocol::cluster::site_history::split_era;
 use starling_protocol::document::DocumentState;
 use starling_protocol::listing::CopyPoint;
 use starling_protocol::pull::{CLOCKS_MAY_DIFFER_MS, Contact, PullId, PullTrouble};
-use starling_types::{ActorId, Bucket, Key, KeyPath, Level, SITE_HISTORY_SINCE};
+use starling_types::{ActorId, Bucket, Key, KeyPath, Level};
 
 /// Another site's knowledge of a key.
 struct Testimony {
@@ -35,9 +35,6 @@ impl Sharing {
     /// Ends a halt. It also works if no rollback was noticed, for an operator who knows of one.
     pub async fn rejoin(&self) -> Result<(), TopologyError> {
         let (layout, links) = (self.parts.layout.serving()?, &self.links);
-        if layout.state.features.level() < SITE_HISTORY_SINCE {
-            return Err(TopologyError::LevelTooLow("a site can rejoin".into()));
-        }
         if !links.rollback.is_halted(&layout) {
             self.refuse_copy()?;
         }

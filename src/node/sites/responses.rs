@@ -25,9 +25,8 @@ use starling_peer::messages::{Answer, PurgeAnswer, PurgeOrder, Request};
 use starling_protocol::causality::Record;
 use starling_protocol::cluster::site_history::{position_in_era, split_era};
 use starling_protocol::pull::{PullId, PullNote};
-use starling_types::{
-    Bucket, KeyPath, Level, RequestId, SITE_HISTORY_SINCE, SITES_SINCE, VnodeId, YIELDING_SINCE,
-};
+use starling_types::FeatureLevel;
+use starling_types::{Bucket, KeyPath, Level, RequestId, VnodeId};
 
 /// How long a request waits for a change.
 const CHANGES_WAIT: Duration = Duration::from_secs(1);
@@ -58,8 +57,7 @@ impl Sharing {
             ReplicationAsk::Describe { count } => {
                 response.is_new = Some(self.is_new(&bucket).await?);
                 response.has_exchanged = Some(layout.state.features.has_exchanged(&bucket));
-                let level = layout.state.features.level();
-                response.feature_level = (level >= YIELDING_SINCE).then_some(level.get());
+                response.feature_level = Some(layout.state.features.level().get());
                 if *count {
                     refuse_exact(&layout, &bucket)?;
                     response.count = self.count(&layout, &bucket).await;
@@ -186,11 +184,7 @@ impl Sharing {
         let RecordRun { records, error } =
             self.read_run(layout, (&paths, Level::Quorum), is_sent).await;
         let unread = match error {
-            Some(error @ OperationError::Damaged(_))
-                if request.feature_level >= SITE_HISTORY_SINCE.get() =>
-            {
-                Some(error.to_string())
-            }
+            Some(error @ OperationError::Damaged(_)) => Some(error.to_string()),
             Some(error) if records.is_empty() => return Err(error),
             _ => None,
         };
@@ -302,8 +296,8 @@ fn check_request(
         );
         return Err(SiteError::Conflict(why).into());
     }
-    if state.features.level().get().min(request.feature_level) < SITES_SINCE.get() {
-        return Err(TopologyError::LevelTooLow("a cluster can share buckets".into()));
+    if request.feature_level < FeatureLevel::OLDEST.get() {
+        return Err(TopologyError::OldSite(format!("cluster {from}")));
     }
     let keys = match &request.ask {
         ReplicationAsk::Describe { .. } => return Ok(()),

@@ -15,7 +15,7 @@ use crate::layout::Layout;
 use crate::links::NoticedRollback;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_protocol::pull::PullId;
-use starling_types::{Bucket, NodeId, SITE_HISTORY_SINCE, TOUCHES_SINCE};
+use starling_types::NodeId;
 
 const ROUND_EVERY: Duration = Duration::from_secs(1);
 
@@ -30,7 +30,6 @@ pub(super) struct SiteUpkeep {
     rounds: usize,
     pullers: BTreeMap<PullId, JoinHandle<()>>,
     healing: Option<JoinHandle<()>>,
-    confirming: Option<JoinHandle<()>>,
 }
 
 impl Recurring for SiteUpkeep {
@@ -66,9 +65,8 @@ impl Recurring for SiteUpkeep {
         self.rounds += 1;
         self.store_halt(&layout).await;
         sharing.report_loss().await;
-        self.confirm_levels(&layout, &pulls);
         self.follow(&layout, pulls).await;
-        notes.store(&layout).await;
+        notes.store().await;
         self.heal(&layout);
         RoundOutcome::Done
     }
@@ -83,7 +81,6 @@ impl SiteUpkeep {
             rounds: 0,
             pullers: BTreeMap::new(),
             healing: None,
-            confirming: None,
         }
     }
 
@@ -92,34 +89,10 @@ impl SiteUpkeep {
         let features = &layout.state.features;
         if let Some(NoticedRollback { era, seen }) = self.sharing.links.rollback.noticed(layout)
             && features.site_history().halt < Some(seen)
-            && features.level() >= SITE_HISTORY_SINCE
             && let Err(error) = self.sharing.topology.halt_sharing(era, seen).await
         {
             tracing::debug!(%error, "the rollback is not stored yet");
         }
-    }
-
-    /// Asks the sites for their feature levels in advance, because neither a touch nor the freeing of expired values waits
-    /// for that.
-    fn confirm_levels(&mut self, layout: &Layout, pulls: &BTreeSet<PullId>) {
-        let is_running = self.confirming.as_ref().is_some_and(|task| !task.is_finished());
-        if is_running || layout.state.features.level() < TOUCHES_SINCE {
-            return;
-        }
-        let sharing = Arc::clone(&self.sharing);
-        let is_unconfirmed =
-            |bucket: &&Bucket| !sharing.links.rank_readers.has_sites_of(layout, bucket);
-        let unconfirmed: BTreeSet<Bucket> =
-            pulls.iter().map(|id| &id.bucket).filter(is_unconfirmed).cloned().collect();
-        if unconfirmed.is_empty() {
-            return;
-        }
-        self.confirming = Some(self.sharing.parts.runtime.tasks.spawn(async move {
-            for bucket in unconfirmed {
-                // A later round asks again.
-                drop(sharing.confirm_yielding(&bucket).await);
-            }
-        }));
     }
 
     fn heal(&mut self, layout: &Layout) {

@@ -11,7 +11,7 @@ use super::world::{World, address, id, path};
 use crate::operation::{ChangeRequest, ClusterPatch, Service, TopologyError};
 use starling_protocol::cluster::groups::closed;
 use starling_storage::Space;
-use starling_types::{Level, Release};
+use starling_types::Level;
 
 async fn set_up(
     world: &World,
@@ -323,19 +323,16 @@ async fn the_loss_of_one_of_two_founders_needs_no_consent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn consent_does_not_cover_a_bucket_with_keys_or_an_older_cluster() {
-    for release in [Release::THIS, Release::FOURTH] {
-        let mut world = World::new(3).running(release).started().await;
-        world.settle().await;
-        world.put(1, &path("b", "k"), "v").ok().await;
-        world.crash(3);
-        world.settle().await;
-        assert!(set_up(&world, "b", json!({"documents": true}), true).await.is_err());
-        let empty = set_up(&world, "c", json!({"documents": true}), true).await;
-        assert_eq!(empty.is_ok(), release == Release::THIS, "{empty:?}");
-        assert!(set_up(&world, "c", json!({"group_by": "/"}), true).await.is_err());
-        assert_eq!(world.values(2, &path("b", "k")).await, ["v"]);
-    }
+async fn consent_does_not_cover_a_bucket_with_keys() {
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    world.put(1, &path("b", "k"), "v").ok().await;
+    world.crash(3);
+    world.settle().await;
+    assert!(set_up(&world, "b", json!({"documents": true}), true).await.is_err());
+    set_up(&world, "c", json!({"documents": true}), true).await.unwrap();
+    assert!(set_up(&world, "c", json!({"group_by": "/"}), true).await.is_err());
+    assert_eq!(world.values(2, &path("b", "k")).await, ["v"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,7 +16,7 @@ use starling_config::{Secret, Settings};
 use starling_protocol::bearer::{AdminToken, BearerToken, SECRET_BYTES};
 use starling_protocol::cluster::TokenError;
 use starling_storage::BoxFuture;
-use starling_types::{AuthMode, CallerName, ClientCertificate, Release, Serial, TokenId};
+use starling_types::{AuthMode, CallerName, ClientCertificate, Serial, TokenId};
 
 /// A node's admin token file. Its first token is always the same, as if the file survived restarts.
 struct File {
@@ -160,15 +160,4 @@ async fn an_admin_token_joins_and_leaves_the_cluster_with_its_node() {
     world.settled(60).await;
     assert!(identify(&world, 1, &own(4, 1)).is_err());
     assert!(identify(&world, 1, &own(3, 1)).is_ok());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_node_knows_only_its_own_token_until_the_upgrade_is_finished() {
-    let mut world = guarded(2).running(Release::FIRST).started().await.running(Release::THIS);
-    world.stop(1).await;
-    world.start(&[1]).await;
-    assert!(identify(&world, 1, &own(1, 1)).is_ok());
-    assert_eq!(identify(&world, 1, &own(2, 1)), Err(CallerError::LevelTooLow));
-    let refused = world.member(1).node.create_token(new_token("ada")).await.expect_err("too early");
-    assert!(matches!(refused, TopologyError::LevelTooLow(_)), "{refused}");
 }

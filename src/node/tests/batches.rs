@@ -9,7 +9,7 @@ use starling_protocol::causality::{Content, Intent, Value};
 use starling_protocol::operation::{Condition, Mutation, OperationError, Seen, WriteAnswer};
 use starling_storage::schema::record_key;
 use starling_storage::{CommitFault, Space};
-use starling_types::{KeyPath, Level, Lifespan, Release, RequestId};
+use starling_types::{KeyPath, Level, Lifespan, RequestId};
 
 type Outcomes = Vec<Result<WriteAnswer, OperationError>>;
 
@@ -167,23 +167,6 @@ async fn a_failed_condition_affects_only_its_own_operation() {
     }
     assert_all_have(&world, 3, there, "old").await;
     assert_all_have(&world, 3, new, "new").await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn nodes_of_the_first_release_get_one_request_per_key() {
-    let world = World::new(5).running(Release::FIRST).started().await;
-    let mut world = world.running(Release::THIS);
-    for i in [1, 2] {
-        world.stop(i).await;
-        world.start(&[i]).await;
-    }
-    world.settle().await;
-    let keys = keys(50);
-    for (through, value) in [(1, "a"), (2, "b")] {
-        let written = write(&world, through, &keys, value).await;
-        assert!(written.iter().all(Result::is_ok), "{written:?}");
-        assert_all_have(&world, 3 - through, &keys, value).await;
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -81,16 +81,6 @@ async fn sixty_puts_take_a_few_calls_and_commits_and_so_do_sixty_gets() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn below_feature_level_4_each_request_has_its_own_messages() {
-    let (world, keys) = (started(World::new(3).running(Release::FOURTH)).await, keys(20));
-    let before = calls(&world);
-    join_all(keys.iter().enumerate().map(|it| put(&world, it, false).ok())).await;
-    sleep(10 * HOP).await;
-    assert!(calls(&world) - before >= 60.0);
-    assert!(keys.iter().all(|key| world.is_everywhere(key)));
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_silent_replica_holds_up_only_the_writes_that_need_it() {
     for has_intent in [false, true] {
         let (world, keys) = (started(World::new(3)).await, keys(60));

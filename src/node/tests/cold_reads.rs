@@ -12,7 +12,7 @@ use super::rounds::delay_all;
 use super::world::{World, address, id, keys, path, reading, terms, values_of};
 use crate::operation::{IndexQuery, List, QueryParts, Selection, Service};
 use starling_storage::Space;
-use starling_types::{IndexName, KeyPath, Level, Order, Release, RequestId};
+use starling_types::{IndexName, KeyPath, Level, Order, RequestId};
 
 const HOP: Duration = Duration::from_millis(1);
 
@@ -198,12 +198,6 @@ async fn a_cached_get_does_not_wait_for_simultaneous_cold_ones() {
         assert_eq!(reads[CACHED], 0, "{cold_on:?}");
         assert!(reads.iter().all(|it| *it <= 1) && reads.contains(&1), "{cold_on:?}: {reads:?}");
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn below_feature_level_5_a_replica_responds_to_all_reads_of_a_bundle() {
-    let reads = beside_cold_keys(World::new(3).running(Release::FIFTH), &[1, 2, 3], get).await;
-    assert_eq!(reads, [1; 20]);
 }
 
 #[tokio::test(start_paused = true)]

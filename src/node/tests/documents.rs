@@ -13,7 +13,7 @@ use starling_protocol::causality::Intent;
 use starling_protocol::document::DocumentError;
 use starling_protocol::operation::{Condition, OperationError};
 use starling_storage::Space;
-use starling_types::{KeyPath, Level, Lifespan, Release};
+use starling_types::{KeyPath, Level, Lifespan};
 
 const HOP: Duration = Duration::from_millis(2);
 
@@ -103,11 +103,10 @@ async fn edits_that_build_many_objects_share_no_round() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn half_a_surrogate_pair_is_stored_only_when_all_nodes_can_read_it() {
-    for (release, is_stored) in [(Release::FOURTH, false), (Release::THIS, true)] {
-        let (world, key, _) = started(World::new(3).running(release), 3).await;
-        assert_eq!(world.put(1, &key, r#"{"a":"\ud83d"}"#).send().await.is_ok(), is_stored);
-    }
+async fn half_a_surrogate_pair_is_stored() {
+    let (world, key, _) = started(World::new(3), 3).await;
+    let document = r#"{"a":"\ud83d"}"#;
+    assert!(world.put(1, &key, document).send().await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
@@ -219,13 +218,4 @@ async fn a_dropped_bucket_is_ordinary_again_and_nothing_comes_back() {
     assert!((1..=3).all(|i| world.count(i, Space::Records) == 0));
     node.patch_bucket(key.bucket.clone(), documents()).await.expect("it is empty");
     assert_eq!(edit(&world, 3, &key, PLUS_ONE).ok().await.counters["/n"], 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn edits_are_rejected_while_a_downgrade_is_possible() {
-    let (world, key) = (World::new(3).running(Release::FIRST).started().await, path("docs", "k"));
-    let refused = world.member(1).node.patch_bucket(key.bucket.clone(), documents()).await;
-    assert!(matches!(refused, Err(TopologyError::LevelTooLow(_))), "{refused:?}");
-    let refused = edit(&world, 1, &key, PLUS_ONE).send().await;
-    assert!(matches!(refused, Err(OperationError::LevelTooLow(_))), "{refused:?}");
 }

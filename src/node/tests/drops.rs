@@ -19,7 +19,7 @@ use starling_peer::messages::Carried;
 use starling_protocol::causality::Intent;
 use starling_protocol::cluster::drops::{begun, confirmed};
 use starling_storage::Space;
-use starling_types::{BackupId, Bucket, Level, PurgeNumber, Release};
+use starling_types::{BackupId, Bucket, Level, PurgeNumber};
 
 const HOLD: BackupId = BackupId::new(1);
 
@@ -108,7 +108,7 @@ async fn a_dropped_exact_bucket_loses_its_receipts_but_reuses_no_revision() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drop_does_not_begin_without_all_nodes_during_a_transition_or_below_its_level() {
+async fn a_drop_does_not_begin_without_all_nodes_or_during_a_transition() {
     let mut world = three_and_a_candidate(&keys(5)).await;
     world.crash(3);
     let epoch = world.state(1).epoch;
@@ -119,8 +119,6 @@ async fn a_drop_does_not_begin_without_all_nodes_during_a_transition_or_below_it
     );
     world.change(1, join(4)).await.expect("it begins");
     assert!(matches!(ask_to_drop(&world).await, Err(TopologyError::Running(_))));
-    let old = started(World::new(1).running(Release::THIRD), None).await;
-    assert!(matches!(ask_to_drop(&old).await, Err(TopologyError::LevelTooLow(_))));
 }
 
 /// Begins a drop that can't finish for a minute, because a backup pauses removals on node `held`.

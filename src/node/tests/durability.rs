@@ -9,7 +9,7 @@ use crate::{Phase, StartError};
 use starling_protocol::causality::MAX_NEW_TOKEN_CHARS;
 use starling_protocol::operation::OperationError;
 use starling_storage::{CommitFault, Durability, MemoryStore};
-use starling_types::{Level, PartitionCount, Release};
+use starling_types::{Level, PartitionCount};
 
 const ALL: [usize; 3] = [1, 2, 3];
 
@@ -64,26 +64,6 @@ async fn a_clean_stop_that_no_peer_confirms_retires_the_actors() {
     world.crash(3);
     world.start(&[1]).await;
     assert!(world.retired(1) > 0.0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn below_feature_level_2_a_copy_of_a_cleanly_stopped_disk_is_refused() {
-    let mut world = World::new(3).running(Release::SECOND).started().await.running(Release::THIS);
-    let key = path("b", "k");
-    world.put(1, &key, "v").ok().await;
-    world.stop(1).await;
-    let copy = world.take_disk(1);
-    let original = copy.crash();
-    world.put_disk(1, original);
-    world.start(&[1]).await;
-    world.put(1, &key, "later").ok().await;
-    world.crash(1);
-    world.put_disk(1, copy);
-    for attempt in 1..=3 {
-        let outcome = world.try_start(&[1]).await.remove(0);
-        assert!(matches!(outcome, Err(StartError::RolledBack { .. })), "{attempt}: {outcome:?}");
-        world.crash(1);
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -18,7 +18,7 @@ use starling_protocol::causality::Intent;
 use starling_protocol::exact::{CLOCK_STEP_MS, MOST_FIRST_REVISION};
 use starling_protocol::operation::OperationError;
 use starling_storage::Space;
-use starling_types::{Bucket, Level, Release, RequestId};
+use starling_types::{Bucket, Level, RequestId};
 
 fn bucket() -> Bucket {
     Bucket::new("b").expect("valid")
@@ -258,25 +258,6 @@ async fn min_revision_raises_the_revisions_of_an_exact_bucket_only() {
     assert!(raise("b", ahead).await && raise("b", 1).await);
     assert_eq!(revision().await, ahead + 1);
     assert!(!raise("b", MOST_FIRST_REVISION + 1).await && !raise("ordinary", 1).await);
-}
-
-#[tokio::test(start_paused = true)]
-async fn etags_of_feature_level_2_stay_valid_after_the_upgrade() {
-    let mut world = with_exact_bucket(World::new(3).running(Release::THIRD)).await;
-    let key = path("b", "k");
-    let old = world.put(1, &key, "old").ok().await;
-    assert_eq!(old.revision, Some(1));
-    world = world.running(Release::THIS);
-    for node in 1..=3 {
-        world.stop(node).await;
-        world.start(&[node]).await;
-        world.settle().await;
-    }
-    assert_eq!(world.put(1, &path("b", "held"), "v").ok().await.revision, Some(2));
-    world.member(1).node.finish_upgrade().await.expect("all run this release");
-    world.settle().await;
-    let new = world.put(1, &key, "new").context(&old.context).ok().await;
-    assert!(new.revision > Some(1 << 50));
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,14 +9,14 @@ use bytes::Bytes;
 
 use super::world::{Request, World, id, keys, path, values_of};
 use crate::Clock;
-use crate::operation::{BucketChange, Service, TopologyError};
+use crate::operation::{BucketChange, Service};
 use crate::replica::Disposal;
 use starling_config::BucketSettings;
 use starling_protocol::causality::{Intent, Resolve, Shown};
 use starling_protocol::operation::{Condition, OperationError};
 use starling_storage::schema::record_key;
 use starling_storage::{Batch, Space, Store, Syncing};
-use starling_types::{Bucket, KeyPath, Level, Release};
+use starling_types::{Bucket, KeyPath, Level};
 
 const GRACE: Duration = Duration::from_secs(120);
 
@@ -335,23 +335,6 @@ async fn a_bucket_that_moves_keeps_its_expiry_dates() {
     }
     let is_gone = |world: &World| (1..=4).all(|i| world.count(i, Space::Records) == 0);
     world.within(3_600 + 20 * GRACE.as_secs(), "all is gone", is_gone).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn before_all_nodes_are_upgraded_nothing_expires() {
-    let world = World::new(3).running(Release::FIRST).started().await;
-    world.settle().await;
-    let key = path("b", "k");
-    let refused = world.put(1, &key, "v").ttl("10s").send().await;
-    assert!(matches!(refused, Err(OperationError::LevelTooLow(_))), "{refused:?}");
-    for ttl in ["keep", "none"] {
-        world.put(1, &key, ttl).ttl(ttl).ok().await;
-        assert_eq!(world.values(2, &key).await, [ttl]);
-    }
-    let change = BucketChange { ttl: "1h".parse().ok(), ..BucketChange::default() };
-    let node = &world.member(2).node;
-    let refused = node.change_bucket(key.bucket.clone(), Some(change)).await;
-    assert!(matches!(refused, Err(TopologyError::LevelTooLow(_))), "{refused:?}");
 }
 
 /// An expiring record has an index entry under its expiry date. If the record is damaged, the entry has to be found

@@ -11,11 +11,11 @@ use crate::operation::{BucketPatch, ChangeRequest, Service, TopologyError};
 use starling_protocol::cluster::Role;
 use starling_protocol::cluster::groups::closed;
 use starling_storage::Space;
-use starling_types::{Bucket, KeyPath, Release};
+use starling_types::{Bucket, KeyPath};
 
 /// Founders with data, and one more node whose join has begun. Each of its calls takes 100 ms.
-async fn joining(size: usize, release: Release, keys: &[KeyPath]) -> World {
-    let mut world = World::new(size).running(release).started().await;
+async fn joining(size: usize, keys: &[KeyPath]) -> World {
+    let mut world = World::new(size).started().await;
     world.settle().await;
     write_all(&world, 1, keys, "v").await;
     world.start_candidate(size + 1, false).await;
@@ -33,7 +33,7 @@ fn dead(nodes: &[usize]) -> ChangeRequest {
 #[tokio::test(start_paused = true)]
 async fn a_join_ends_while_each_of_its_calls_meets_a_new_epoch() {
     let keys = keys(200);
-    let world = joining(3, Release::THIS, &keys).await;
+    let world = joining(3, &keys).await;
     let mut created = 0;
     while world.state(1).transition.is_some() || !world.state(1).former.is_empty() {
         let declared = BucketPatch { declared: Some(Some(true)), ..BucketPatch::default() };
@@ -50,7 +50,7 @@ async fn a_join_ends_while_each_of_its_calls_meets_a_new_epoch() {
 #[tokio::test(start_paused = true)]
 async fn buckets_of_each_kind_are_set_up_in_each_phase_of_a_join() {
     let keys = keys(200);
-    let world = joining(3, Release::THIS, &keys).await;
+    let world = joining(3, &keys).await;
     let kinds = [json!({"exact": true}), json!({"documents": true}), json!({"group_by": "/"})];
     let set_up = async |bucket: &Bucket, kind: &Json| {
         let patch = serde_json::from_value(kind.clone()).unwrap();
@@ -80,7 +80,7 @@ async fn buckets_of_each_kind_are_set_up_in_each_phase_of_a_join() {
 
 #[tokio::test(start_paused = true)]
 async fn a_join_ends_while_exact_buckets_are_created() {
-    let world = joining(3, Release::THIS, &keys(20)).await;
+    let world = joining(3, &keys(20)).await;
     let mut created = 0;
     while world.state(1).transition.is_some() {
         let exact = BucketPatch { exact: Some(Some(true)), ..BucketPatch::default() };
@@ -106,7 +106,7 @@ async fn the_plan_of_a_leave_that_goes_on_without_a_dead_node_has_finite_figures
 #[tokio::test(start_paused = true)]
 async fn a_join_copies_a_bucket_that_was_closed_meanwhile() {
     let keys = keys(200);
-    let world = joining(3, Release::THIS, &keys).await;
+    let world = joining(3, &keys).await;
     let register = &world.member(2).node.cluster.register;
     register.propose(|state| closed(state, &keys[0].bucket)).await.unwrap();
     let has_ended = |world: &World| world.state(1).transition.is_none();
@@ -116,17 +116,9 @@ async fn a_join_copies_a_bucket_that_was_closed_meanwhile() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_kind_of_a_bucket_waits_for_a_transition_in_an_older_cluster() {
-    let world = joining(3, Release::FOURTH, &keys(200)).await;
-    let exact = BucketPatch { exact: Some(Some(true)), ..BucketPatch::default() };
-    let refused = world.member(2).node.patch_bucket(path("new", "k").bucket, exact).await;
-    assert!(refused.unwrap_err().to_string().contains("transition"));
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_join_goes_on_without_a_dead_source_and_keeps_its_copy() {
     let keys = keys(200);
-    let mut world = joining(4, Release::THIS, &keys).await;
+    let mut world = joining(4, &keys).await;
     world.within(60, "it has copied", |world| world.count(5, Space::Records) > 0).await;
     let (transition, copied) = (world.state(1).transition_id(), world.count(5, Space::Records));
     assert!(matches!(world.change(1, dead(&[2])).await, Err(TopologyError::Alive(_))));
@@ -149,13 +141,12 @@ async fn a_join_goes_on_without_a_dead_source_and_keeps_its_copy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transition_does_not_go_on_without_a_quorum_or_in_an_older_cluster() {
-    for (release, lost) in [(Release::THIS, &[2, 3][..]), (Release::FOURTH, &[2])] {
-        let mut world = joining(5, release, &keys(20)).await;
-        lost.iter().for_each(|i| world.crash(*i));
-        assert!(world.change(1, dead(lost)).await.is_err());
-        assert!(world.state(1).transition.is_some_and(|transition| transition.dead.is_empty()));
-    }
+async fn a_transition_does_not_go_on_without_a_quorum() {
+    let mut world = joining(5, &keys(20)).await;
+    world.crash(2);
+    world.crash(3);
+    assert!(world.change(1, dead(&[2, 3])).await.is_err());
+    assert!(world.state(1).transition.is_some_and(|transition| transition.dead.is_empty()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -123,7 +123,7 @@ async fn a_default_of_loopback_is_not_inherited_beyond_it() {
 
 #[tokio::test(start_paused = true)]
 async fn below_level_6_a_node_with_credentials_has_to_name_its_auth() {
-    let world = guarded(3).running(Release::SIXTH).started().await;
+    let world = guarded(3).running(Release::PREVIOUS).started().await;
     assert_eq!(guard(&world), Guard::default());
     let mut world = world.running(Release::THIS).configure(with_auth(None));
     assert!(refused_start(&mut world, 4).await.contains("only after the upgrade"));
@@ -146,7 +146,7 @@ async fn a_node_without_credentials_neither_joins_nor_is_served() {
 
 #[tokio::test(start_paused = true)]
 async fn level_6_waits_for_all_credentials_and_until_then_only_members_are_served() {
-    let world = World::new(3).running(Release::SIXTH).started().await;
+    let world = World::new(3).running(Release::PREVIOUS).started().await;
     let mut world = world.running(Release::THIS).configure(with_auth(Some(AuthMode::Enforce)));
     restart(&mut world, &[1, 2, 3]).await;
     let member = directory_of(&world, 2);

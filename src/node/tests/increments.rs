@@ -10,7 +10,7 @@ use crate::operation::{Service, Write, WriteKind};
 use starling_protocol::causality::{Content, Value};
 use starling_protocol::document::DocumentError;
 use starling_protocol::operation::{OperationError, WriteAnswer};
-use starling_types::{KeyPath, Level, Lifespan, Release};
+use starling_types::{KeyPath, Level, Lifespan};
 
 /// Adds 1. Writes with the same `number` have the same `Idempotency-Key`.
 fn increment(key: &KeyPath, number: u128) -> Write {
@@ -117,12 +117,4 @@ async fn a_bucket_with_siblings_and_the_level_any_take_no_increment() {
     let mut write = increment(&counter(&world).await.0, 1);
     write.terms.level = Some(Level::Any);
     assert!(matches!(send(&world, 1, write).await, Err(OperationError::Level(_))));
-}
-
-#[tokio::test(start_paused = true)]
-async fn no_increment_reaches_a_minter_of_an_older_release() {
-    let world = World::new(3).running(Release::FIFTH).started().await;
-    let (key, _) = counter(&world).await;
-    let written = send(&world, 1, increment(&key, 1)).await;
-    assert!(matches!(written, Err(OperationError::LevelTooLow(_))), "{written:?}");
 }

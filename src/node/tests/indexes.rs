@@ -346,14 +346,3 @@ async fn long_integers_are_different_terms() {
         assert_eq!(found(&world, "[89000000000000000011]").await, "b");
     }
 }
-
-#[tokio::test(start_paused = true)]
-async fn indexes_need_feature_level_3() {
-    let world = started(World::new(3).running(Release::FIRST)).await;
-    let declared = patch(&world, json!({"indexes": {"i": {"fields": ["/t"]}}})).await;
-    assert!(matches!(declared, Err(TopologyError::LevelTooLow(_))));
-    assert!(matches!(
-        find(&world, 1, "[]").await,
-        Err(FindError::Operation(OperationError::LevelTooLow(_)))
-    ));
-}

@@ -9,7 +9,7 @@ use super::world::{World, address, path, values_of};
 use crate::operation::{BucketChange, List, ListError, Service, TopologyError};
 use starling_protocol::cluster::groups::closed;
 use starling_storage::Space;
-use starling_types::{Bucket, KeyPath, Order, PartitionCount, Release, Separator, Ttl};
+use starling_types::{Bucket, KeyPath, Order, PartitionCount, Separator, Ttl};
 
 const GRACE: Duration = Duration::from_secs(120);
 
@@ -257,22 +257,6 @@ async fn a_node_in_another_epoch_is_not_taken_for_silent() {
             }
         }
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn key_groups_need_a_finished_upgrade() {
-    let world = World::new(3)
-        .configure(|settings| settings.upgrade_hold = Duration::from_secs(600))
-        .running(Release::FIRST);
-    let mut world = world.started().await.running(Release::THIS);
-    for i in 1..=3 {
-        world.stop(i).await;
-        world.start(&[i]).await;
-    }
-    world.settle().await;
-    let refused = group_by(&world, 1, Some("/")).await;
-    assert!(matches!(refused, Err(TopologyError::LevelTooLow(_))), "{refused:?}");
-    assert_eq!(group_by(&world, 1, None).await.expect("nothing changes"), None);
 }
 
 /// The deleted keys come first in their partition, and fill more than one page.

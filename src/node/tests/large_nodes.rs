@@ -75,11 +75,9 @@ async fn are_trees_right(world: &World, i: usize) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_clean_stop_at_level_4_spares_the_next_start_the_digests() {
-    for (release, is_clean, known) in
-        [(Release::THIS, true, 16), (Release::THIS, false, 0), (Release::FOURTH, true, 0)]
-    {
-        let mut world = large(with_partitions(16).running(release), None).await;
+async fn only_a_clean_stop_spares_the_next_start_the_digests() {
+    for (is_clean, known) in [(true, 16), (false, 0)] {
+        let mut world = large(with_partitions(16), None).await;
         world.delete(1, &keys(1)[0]).level(Level::All).ok().await;
         if is_clean {
             world.stop(1).await

@@ -15,7 +15,7 @@ use crate::changes::lists::KnownHolders;
 use crate::operation::{ChangesPage, Follow, Patience, Service, Since};
 use starling_storage::Space;
 use starling_storage::schema::FeedRows;
-use starling_types::{KeyPath, Release, RequestId};
+use starling_types::{KeyPath, RequestId};
 
 const BUCKETS: usize = 30;
 
@@ -24,8 +24,8 @@ fn key(bucket: usize, number: usize) -> KeyPath {
 }
 
 /// Three nodes. Every other bucket has a feed, a quota and an index, and all have four keys of 10 bytes.
-async fn filled(release: Release) -> World {
-    let world = World::new(3).running(release).started().await;
+async fn filled() -> World {
+    let world = World::new(3).started().await;
     world.settle().await;
     let indexes = json!({"i": {"fields": ["/t"]}});
     let patch = json!({"changes": true, "limits": {"stored_bytes": 1_000}, "indexes": indexes});
@@ -67,39 +67,30 @@ fn feeds_with(world: &World, i: usize, letter: u8) -> BTreeSet<[u8; 8]> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_node_stores_its_limits_once_for_all_feeds_from_level_4_on() {
-    for (release, feeds) in [(Release::THIS, 1), (Release::FOURTH, BUCKETS / 2)] {
-        let mut world = filled(release).await;
-        let position = page(&world, 1, 2, Since::Now).await.next;
-        world.start_candidate(4, false).await;
-        world.settle().await;
-        world.change(1, join(4)).await.unwrap();
-        world.settled(60).await;
-        world.stop(4).await;
-        world.start(&[4]).await;
-        sleep(Duration::from_secs(20)).await;
-        assert_eq!(feeds_with(&world, 4, b'l').len(), feeds);
-        assert_eq!(
-            feeds_with(&world, 4, b'l').contains(&FeedRows::COMMON.0.0),
-            release == Release::THIS
-        );
-        assert!(feeds_with(&world, 4, b's').is_empty(), "all its vnodes are listed");
-        world.put(1, &key(2, 9), "v").ok().await;
-        let after = page(&world, 4, 2, Since::Position(position)).await;
-        assert!(!after.reset && after.changes.iter().any(|change| *change.key() == key(2, 9).key));
-        for bucket in (0..BUCKETS).step_by(2).filter(|bucket| *bucket != 2) {
-            assert_eq!(
-                world.member(4).node.used_bytes(&key(bucket, 0).bucket),
-                Some(40),
-                "{bucket}"
-            );
-        }
+async fn a_new_node_stores_its_limits_once_for_all_feeds() {
+    let mut world = filled().await;
+    let position = page(&world, 1, 2, Since::Now).await.next;
+    world.start_candidate(4, false).await;
+    world.settle().await;
+    world.change(1, join(4)).await.unwrap();
+    world.settled(60).await;
+    world.stop(4).await;
+    world.start(&[4]).await;
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(feeds_with(&world, 4, b'l').len(), 1);
+    assert!(feeds_with(&world, 4, b'l').contains(&FeedRows::COMMON.0.0));
+    assert!(feeds_with(&world, 4, b's').is_empty(), "all its vnodes are listed");
+    world.put(1, &key(2, 9), "v").ok().await;
+    let after = page(&world, 4, 2, Since::Position(position)).await;
+    assert!(!after.reset && after.changes.iter().any(|change| *change.key() == key(2, 9).key));
+    for bucket in (0..BUCKETS).step_by(2).filter(|bucket| *bucket != 2) {
+        assert_eq!(world.member(4).node.used_bytes(&key(bucket, 0).bucket), Some(40), "{bucket}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_feed_rows_of_vnodes_that_have_left_are_removed() {
-    let mut world = filled(Release::THIS).await;
+    let mut world = filled().await;
     let all: Vec<KeyPath> =
         (0..BUCKETS).step_by(2).flat_map(|it| (0..4).map(move |n| key(it, n))).collect();
     for key in &all {
@@ -120,7 +111,7 @@ async fn the_feed_rows_of_vnodes_that_have_left_are_removed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_status_names_no_bucket_whose_indexes_are_built() {
-    let world = filled(Release::THIS).await;
+    let world = filled().await;
     world.settle().await;
     let node = &world.member(2).node;
     assert_eq!(node.buckets.own_builds(&node.layout.get().unwrap()), []);
@@ -131,7 +122,7 @@ async fn a_status_names_no_bucket_whose_indexes_are_built() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_node_has_no_index_to_build() {
-    let mut world = filled(Release::THIS).await;
+    let mut world = filled().await;
     world.start_candidate(4, false).await;
     world.settle().await;
     let slow = Duration::from_millis(100);
@@ -150,7 +141,7 @@ async fn a_new_node_has_no_index_to_build() {
 
 #[tokio::test(start_paused = true)]
 async fn followed_buckets_share_their_replica_sets_until_the_ring_changes() {
-    let mut world = filled(Release::THIS).await;
+    let mut world = filled().await;
     let mut known = KnownHolders::default();
     let mut holders = |world: &World, bucket| {
         known.of(&world.member(1).node.layout.get().unwrap(), &key(bucket, 0).bucket)

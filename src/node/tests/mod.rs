@@ -35,6 +35,7 @@ mod meeting;
 mod memory;
 mod moves;
 mod new_clusters;
+mod old_states;
 mod overview;
 mod panics;
 mod past_roots;

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::world::{World, address, path};
 use crate::operation::Service;
-use starling_types::{Level, Release};
+use starling_types::Level;
 
 const ALL: [usize; 3] = [1, 2, 3];
 
@@ -111,22 +111,4 @@ async fn a_process_without_the_secret_of_the_directory_is_not_followed() {
         world.member(1).node.layout.get().expect("it has one").peers[2].address(),
         address(3)
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn nodes_can_move_once_an_upgrade_from_the_second_release_is_finished() {
-    let mut world = World::new(3).running(Release::SECOND).started().await.running(Release::THIS);
-    for i in ALL {
-        world.stop(i).await;
-        world.start(&[i]).await;
-        assert_eq!(world.retired(i), 0.0);
-        world.settle().await;
-        assert_all_work(&world, &format!("mixed-{i}")).await;
-    }
-    world.member(1).node.cluster.upgrades.finish().await.expect("all are upgraded");
-    world.settle().await;
-    world.stop(3).await;
-    world.places.insert(3, 13);
-    world.start(&[3]).await;
-    world.within(3, "it is found", |world| are_at(world, [1, 2, 13])).await;
 }

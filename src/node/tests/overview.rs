@@ -10,7 +10,7 @@ use crate::operation::{BucketChange, ChangeRequest, OperationError, Service};
 use crate::view::{ClusterView, CopiesView, NodeState, NodeView, PhaseView, Readiness, Severity};
 use starling_storage::schema::record_key;
 use starling_storage::{MemoryStore, Space};
-use starling_types::{Bucket, KeyPath, Level, Release, Weight};
+use starling_types::{Bucket, KeyPath, Level, Weight};
 
 const WELL: &str = "All data is safe. Nothing to do.";
 
@@ -290,22 +290,6 @@ async fn a_slow_repair_of_few_large_values_is_reported_from_its_start_to_its_end
     assert!(said.iter().any(|it| it.ends_with("to go.")), "{said:#?}");
     tokio::time::sleep(Duration::from_secs(60)).await;
     says(&world, 1, WELL).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn nodes_of_the_first_release_report_no_status() {
-    let hold = Duration::from_secs(600);
-    let world = World::new(3).configure(|settings| settings.upgrade_hold = hold);
-    let mut world = world.running(Release::FIRST).started().await.running(Release::THIS);
-    world.stop(1).await;
-    world.start(&[1]).await;
-    world.settle().await;
-    says(&world, 1, WELL).await;
-    tokio::time::sleep(Duration::from_secs(10)).await;
-    let view = look(&world, 1).await;
-    assert!(node(&view, 1).status.is_some() && node(&view, 2).status.is_none());
-    let also = view.verdict.expect("an overview has a verdict").also;
-    assert!(also.len() == 1 && also[0].contains("node-2 and node-3"), "{also:?}");
 }
 
 /// The node has no vnodes to drop, but may have hints. Nothing is purged until it has left.

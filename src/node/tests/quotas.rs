@@ -7,9 +7,9 @@ use tokio::time::sleep;
 
 use super::world::{World, path};
 use crate::layout::Place;
-use crate::operation::{Grant, LimitsPatch, NewToken, Service, TopologyError};
+use crate::operation::{Service, TopologyError};
 use starling_storage::Space;
-use starling_types::{BucketPattern, KeyPath, Level, Release};
+use starling_types::{KeyPath, Level};
 
 /// A key of 4 bytes.
 fn key(number: usize) -> KeyPath {
@@ -170,27 +170,4 @@ async fn expired_and_deleted_values_count_in_no_kind_of_bucket() {
         world.start(&[1, 2, 3]).await;
         assert_used(&world, &[1, 2, 3], Some(lasting)).await;
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn limits_and_prefixes_wait_for_the_end_of_an_upgrade() {
-    let world = World::new(3).running(Release::FIRST).started().await;
-    world.settle().await;
-    assert!(matches!(patch(&world, quota()).await, Err(TopologyError::LevelTooLow(_))));
-    patch(&world, json!({"limits": null})).await.unwrap();
-    let grant =
-        Grant::new(serde_json::from_value(json!(["read"])).unwrap(), vec![BucketPattern::all()])
-            .unwrap();
-    let (name, grant) = ("ada".parse().unwrap(), grant.isolated(Some("ada/".into())).unwrap());
-    let new = NewToken {
-        name,
-        grant,
-        expires_ms: None,
-        certificate: None,
-        limits: LimitsPatch::default(),
-    };
-    assert!(matches!(
-        world.member(1).node.create_token(new).await,
-        Err(TopologyError::LevelTooLow(_))
-    ));
 }

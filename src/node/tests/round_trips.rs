@@ -11,7 +11,7 @@ use super::world::{Request, World, address, assert_finds, id, keys, needs_rule, 
 use crate::PlantedBug;
 use crate::operation::Service;
 use starling_protocol::operation::{Condition, OperationError, WriteAnswer};
-use starling_types::{KeyPath, Level, Release, RequestId};
+use starling_types::{KeyPath, Level, RequestId};
 
 const HOP: Duration = Duration::from_millis(8);
 const ROUND_TRIP: Duration = HOP.saturating_mul(2);
@@ -91,36 +91,6 @@ async fn each_kind_of_request_takes_the_round_trips_of_the_manual() {
         let send = async |i, _: &_| _ = world.read(i, reading(&key, level)).await.unwrap();
         assert_eq!(count(&world, &key, send).await, read, "{level}");
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn below_feature_level_5_the_first_replica_reads_for_each_write_with_an_idempotency_key() {
-    let world = started(World::new(SIZE).running(Release::FIFTH)).await;
-    let key = path("b", "k");
-    let send = async |i, it: &WriteAnswer| _ = once(world.put(i, &key, "v"), it).ok().await;
-    assert_eq!(count(&world, &key, send).await, [2, 4, 4]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_busy_key_is_no_slower_than_below_feature_level_5() {
-    let mut totals = Vec::new();
-    for world in [World::new(SIZE).running(Release::FIFTH), World::new(SIZE)] {
-        let world = started(world).await;
-        let (key, _) = hot_key(&world);
-        for every in [HOP / 8, HOP, 4 * HOP] {
-            let send = async |i: u32| {
-                sleep(every * i).await;
-                let begun = Instant::now();
-                let name = every.as_micros() * 1_000 + u128::from(i);
-                let put = named(world.put(i as usize % SIZE + 1, &key, "v"), name);
-                assert_eq!(put.ok().await.siblings, 1);
-                begun.elapsed()
-            };
-            totals.push(join_all((0..300).map(send)).await.into_iter().sum::<Duration>());
-        }
-    }
-    let (before, now) = totals.split_at(3);
-    assert!(before.iter().zip(now).all(|(before, now)| *now <= *before * 21 / 20), "{totals:?}");
 }
 
 fn delay_long(world: &World, one: usize, other: usize) {

@@ -10,9 +10,9 @@ use tokio::time::sleep;
 
 use super::world::{Request, World, address, needs_rule, path, reading, values_of};
 use crate::PlantedBug;
-use crate::operation::{Freshness, GetAnswer, OperationError, Service, TokenFailure, WriteKind};
+use crate::operation::{Freshness, GetAnswer, OperationError, Service, WriteKind};
 use starling_protocol::causality::Intent;
-use starling_types::{KeyPath, Level, Release};
+use starling_types::{KeyPath, Level};
 
 fn key() -> KeyPath {
     path("b", "k")
@@ -231,14 +231,6 @@ async fn a_session_of_an_exact_bucket_holds_across_keys() {
     assert!(values_of(&read(&world, 3, "new").await.unwrap()).is_empty());
     assert!(is_ahead(&read(&world, 3, &token).await));
     assert_eq!(values_of(&read(&world, 2, &token).await.unwrap()), ["order"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn sessions_and_bounds_wait_for_the_end_of_an_upgrade() {
-    let world = started(World::new(3).running(Release::FIRST), json!({})).await;
-    let opened = world.member(1).node.open_session("new", &key().bucket, Some(&key().key));
-    assert!(matches!(opened, Err(TokenFailure::NotServing(OperationError::LevelTooLow(_)))));
-    assert!(matches!(read_within(&world, 1, 10).await, Err(OperationError::LevelTooLow(_))));
 }
 
 #[tokio::test(start_paused = true)]

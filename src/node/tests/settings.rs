@@ -75,7 +75,7 @@ async fn sizes_of_one_machine_and_repeated_defaults_are_no_difference() {
 
 #[tokio::test(start_paused = true)]
 async fn beside_the_previous_release_only_its_limits_are_compared() {
-    let world = World::new(3).running(Release::SIXTH).started().await;
+    let world = World::new(3).running(Release::PREVIOUS).started().await;
     world.settle().await;
     let verdict = verdict_after(world.running(Release::THIS), |settings| {
         settings.durability = Durability::Os;

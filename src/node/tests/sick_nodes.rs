@@ -13,7 +13,7 @@ use crate::operation::Service;
 use crate::view::NodeState;
 use starling_peer::messages::{HealthNotice, Resource};
 use starling_protocol::operation::{Condition, OperationError};
-use starling_types::{KeyPath, Level, Release};
+use starling_types::{KeyPath, Level};
 
 const SLOW: Duration = Duration::from_millis(100);
 
@@ -303,17 +303,4 @@ async fn a_change_of_a_bucket_does_not_wait_long_for_a_disk_that_hangs() {
     let patch = serde_json::from_str(r#"{"changes": true}"#).unwrap();
     node.patch_bucket(hot_key(&world).0.bucket, patch).await.unwrap();
     assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
-}
-
-#[tokio::test(start_paused = true)]
-async fn no_node_steps_aside_until_all_are_upgraded() {
-    let mut world = World::new(3).running(Release::FIFTH).started().await;
-    world = world.running(Release::THIS);
-    for upgraded in [1, 2] {
-        world.stop(upgraded).await;
-        world.start(&[upgraded]).await;
-    }
-    delay_links(&world, 1, SLOW);
-    sleep(Duration::from_secs(10)).await;
-    assert!(sick_for(&world, 1).is_empty());
 }

@@ -21,7 +21,7 @@ use crate::operation::{
     TopologyError,
 };
 use crate::view::{PullState, PullView};
-use starling_types::{Bucket, KeyPath, Level, Release, SiteName};
+use starling_types::{Bucket, KeyPath, Level, SiteName};
 
 /// The nodes that other sites can reach, by URL.
 #[derive(Default)]
@@ -98,6 +98,18 @@ async fn add(world: &World, name: &str) -> Result<(), TopologyError> {
 
 async fn patch(world: &World, patch: Json) -> Result<(), TopologyError> {
     node(world).patch_bucket(key().bucket, serde_json::from_value(patch).unwrap()).await.map(drop)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_site_below_feature_level_5_is_refused() {
+    let (_internet, fra, nyc) = two_sites(1).await;
+    let [to, from] = [&fra, &nyc].map(|site| site.state(1).cluster.to_string());
+    for (level, is_refused) in [(4, true), (5, false)] {
+        let request = json!({"from": from, "to": to, "feature_level": level, "ask": "describe"});
+        let request = serde_json::from_value(request).unwrap();
+        let response = node(&fra).answer_site(key().bucket, request).await;
+        assert_eq!(matches!(response, Err(TopologyError::OldSite(_))), is_refused, "{response:?}");
+    }
 }
 
 /// Two sites that know each other.
@@ -252,20 +264,6 @@ async fn a_pull_keeps_its_position_across_a_restart_and_the_status_warns_while_i
     internet.connect("fra", &fra);
     caught_up(&nyc).await;
     assert!(!verdict().await.contains("site fra"));
-}
-
-#[tokio::test(start_paused = true)]
-async fn both_sites_need_feature_level_3() {
-    let internet = Arc::default();
-    let old = site(&internet, "old", World::new(1).running(Release::FIRST)).await;
-    let new = site(&internet, "new", World::new(1)).await;
-    for outcome in [
-        add(&old, "new").await,
-        add(&new, "old").await,
-        patch(&old, json!({"sites": ["new"]})).await,
-    ] {
-        assert!(matches!(outcome, Err(TopologyError::LevelTooLow(_))), "{outcome:?}");
-    }
 }
 
 const DAY_MS: i64 = 24 * 3_600_000;

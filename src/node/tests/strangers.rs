@@ -8,20 +8,20 @@ use bytes::Bytes;
 use super::world::{World, id, path};
 use crate::Node;
 use starling_peer::messages::{
-    Asker, Carried, Envelope, ForwardedWrite, ListAsk, Mint, Packed, Part, Recovery, Refusal,
-    Reply, Request, UpgradeAsk, decode, encode,
+    Asker, Carried, Envelope, ListAsk, Part, Recovery, Refusal, Reply, Request, UpgradeAsk, decode,
+    encode,
 };
 use starling_peer::{Caller, Handler};
 use starling_protocol::cluster::{Change, ClusterState};
 use starling_types::{
-    Bucket, DataIncarnation, KeyRange, Lifespan, NodeId, Order, PartitionId, PurgeNumber, Release,
+    Bucket, DataIncarnation, KeyRange, NodeId, Order, PartitionId, PurgeNumber, Release,
     ReplicationFactor, VnodeId,
 };
 
 const VERSION: u8 = Release::THIS.messages.newest();
 
-/// Recorded messages between nodes of release 0.1.0.
-const SENT: &str = include_str!("../../../tests/fixtures/0.1.0/messages.txt");
+/// Recorded messages between nodes of release 0.6.0.
+const SENT: &str = include_str!("../../../tests/fixtures/0.6.0/messages.txt");
 
 fn bytes_of(digits: &str) -> Vec<u8> {
     let digit = |byte: u8| char::from(byte).to_digit(16).expect("hex") as u8;
@@ -32,7 +32,7 @@ fn bytes_of(digits: &str) -> Vec<u8> {
 /// The number of distinct request names that `requests` returns.
 const KINDS: usize = 38;
 
-/// One request of each kind up to protocol version 12, by name.
+/// One request of each kind  that nodes have sent, and some others, by name.
 fn requests(state: ClusterState) -> BTreeMap<&'static str, Request> {
     let sent = SENT.lines().filter_map(|line| line.strip_prefix("request "));
     let sent = sent.map(|digits| {
@@ -40,14 +40,13 @@ fn requests(state: ClusterState) -> BTreeMap<&'static str, Request> {
         envelope.request
     });
     let mut all: BTreeMap<_, _> = sent.map(|request| (request.kind().0, request)).collect();
-    let write: Option<ForwardedWrite> = all.values().find_map(Request::forwarded).cloned();
     let table = ReplicationFactor::new(3).expect("valid");
     let bucket = Bucket::new("b").expect("valid");
     let vnode = VnodeId { table, partition: PartitionId::new(0) };
     let (purge, after) = (PurgeNumber::default(), None);
     let carried = Carried { record: Bytes::new(), purge };
     let sent_away = Change { leave: [id(1)].into(), ..Change::default() };
-    let mut later = vec![
+    let later = vec![
         Request::Hint { target: id(1), path: path("b", "k"), record: carried },
         Request::Take { path: path("b", "k"), table },
         Request::Digests { vnode, to: table, after: after.clone(), root: None },
@@ -58,7 +57,6 @@ fn requests(state: ClusterState) -> BTreeMap<&'static str, Request> {
         Request::Apply(Box::new(sent_away)),
         Request::Recover(Box::new(Recovery { state, survivors: Vec::new() })),
         Request::Upgrade(UpgradeAsk::Tell),
-        Request::Batch(vec![Packed::of(&Request::State)]),
         Request::List(Box::new(ListAsk {
             bucket: bucket.clone(),
             range: KeyRange::all(),
@@ -68,18 +66,13 @@ fn requests(state: ClusterState) -> BTreeMap<&'static str, Request> {
             max_bytes: 1,
         })),
         Request::Holdings { bucket },
-        Request::Turn { path: path("b", "k"), table, is_over: false },
-        Request::Read { path: path("b", "k"), table, part: Part::Record, hinted: false },
+        Request::ReadHints { path: path("b", "k"), table, part: Part::Record, hinted: true },
         Request::Status,
         Request::Progress,
         Request::AcceptLoss,
         Request::Describe,
         Request::State,
     ];
-    later.extend(write.map(|write| {
-        let (intent, lifespan, deadline_ms) = (None, Lifespan::default(), u64::MAX);
-        Request::Mint(Box::new(Mint { write, intent, lifespan, deadline_ms }))
-    }));
     all.extend(later.into_iter().map(|request| (request.kind().0, request)));
     all
 }

@@ -12,7 +12,7 @@ use crate::layout::Place;
 use crate::operation::{GetAnswer, Service, Write, WriteKind};
 use starling_protocol::causality::Shown;
 use starling_protocol::operation::{Condition, OperationError, WriteAnswer};
-use starling_types::{KeyPath, Level, Release};
+use starling_types::{KeyPath, Level};
 
 pub(super) fn touch(key: &KeyPath) -> Write {
     let lifespan = "1h".parse().unwrap();
@@ -68,15 +68,6 @@ async fn a_stale_minter_does_not_write_its_old_value_back() {
     let touched = world.member(replicas[0]).node.write(at_one).await;
     assert!(matches!(touched, Err(OperationError::Level(_))), "{touched:?}");
     assert_eq!(world.values(replicas[1], &key).await, ["new"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn no_touch_reaches_a_minter_of_an_older_release() {
-    let world = World::new(3).running(Release::FIFTH).started().await;
-    let (key, _) = hot_key(&world);
-    world.put(1, &key, "v").ok().await;
-    let touched = world.member(1).node.write(touch(&key)).await;
-    assert!(matches!(touched, Err(OperationError::LevelTooLow(_))), "{touched:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,21 +2,17 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use super::world::{World, address, id, path};
 use crate::cluster::upgrades::Obstacle;
-use crate::operation::{
-    BucketPatch, ChangeRequest, JoinRequest, OperationError, Service, TopologyError,
-};
+use crate::operation::{BucketPatch, ChangeRequest, JoinRequest, Service, TopologyError};
 use starling_types::{FeatureLevel, Level, Release};
 
 const HOLD: Duration = Duration::from_secs(600);
 
-/// Nodes of release 0.1.0 that have formed a cluster.
+/// Nodes of the previous release that have formed a cluster.
 async fn old(size: usize) -> World {
     let world = World::new(size).configure(|settings| settings.upgrade_hold = HOLD);
-    world.running(Release::FIRST).started().await
+    world.running(Release::PREVIOUS).started().await
 }
 
 fn level(world: &World, i: usize) -> FeatureLevel {
@@ -42,59 +38,35 @@ async fn a_new_cluster_has_the_level_of_its_release_from_the_start() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_set_up_covers_the_requests_that_began_in_it_but_no_upgrade() {
-    let begun = Instant::now() - Duration::from_millis(1);
-    let new = World::new(3).started().await;
-    assert!(new.member(1).node.was_setting_up(begun));
-    assert!(!new.member(1).node.was_setting_up(Instant::now()));
-    assert!(!old(3).await.member(1).node.was_setting_up(Instant::now()));
-}
-
-#[tokio::test(start_paused = true)]
-async fn no_bucket_becomes_exact_while_a_downgrade_is_possible() {
-    let world = old(3).await;
-    let patch = BucketPatch { exact: Some(Some(true)), ..BucketPatch::default() };
-    let refused = world.member(1).node.patch_bucket(path("b", "k").bucket, patch).await;
-    assert!(matches!(refused, Err(TopologyError::LevelTooLow(_))), "{refused:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn buckets_are_not_counted_while_a_downgrade_is_possible() {
-    let world = old(3).await;
-    let refused = world.member(1).node.census().await;
-    assert!(matches!(refused, Err(OperationError::LevelTooLow(_))), "{refused:?}");
-}
-
-#[tokio::test(start_paused = true)]
 async fn nodes_are_upgraded_one_by_one_and_can_go_back_until_the_hold_is_over() {
     let mut world = old(3).await;
-    for release in [Release::THIS, Release::FIRST, Release::THIS] {
+    for release in [Release::THIS, Release::PREVIOUS, Release::THIS] {
         world = world.running(release);
         for i in 1..=3 {
             world.stop(i).await;
             world.start(&[i]).await;
             world.settle().await;
             assert_serves_everywhere(&world, 3, &format!("{}-{i}", release.version)).await;
-            assert_eq!(level(&world, i), FeatureLevel::default());
+            assert_eq!(level(&world, i), Release::PREVIOUS.level);
         }
     }
     tokio::time::sleep(HOLD / 2).await;
-    assert_eq!(level(&world, 1), FeatureLevel::default(), "they can still go back");
+    assert_eq!(level(&world, 1), Release::PREVIOUS.level, "they can still go back");
     let has_risen = |world: &World| (1..=3).all(|i| level(world, i) == Release::THIS.level);
     world.within(HOLD.as_secs(), "the level rises", has_risen).await;
     assert_serves_everywhere(&world, 3, "after").await;
     world.stop(2).await;
-    let mut world = world.running(Release::FIRST);
+    let mut world = world.running(Release::PREVIOUS);
     let refused = world.try_start(&[2]).await.remove(0).expect_err("it can't go back");
     assert!(refused.to_string().contains("start the release that wrote it"), "{refused}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_exact_bucket_serves_during_and_after_the_upgrade_from_level_2() {
-    let mut world = World::new(3).running(Release::THIRD).started().await.running(Release::THIS);
+async fn an_exact_bucket_serves_during_and_after_the_upgrade() {
+    let mut world = World::new(3).running(Release::PREVIOUS).started().await.running(Release::THIS);
     let patch = BucketPatch { exact: Some(Some(true)), ..BucketPatch::default() };
     let key = path("b", "k");
-    world.member(1).node.patch_bucket(key.bucket.clone(), patch).await.expect("level 2");
+    world.member(1).node.patch_bucket(key.bucket.clone(), patch).await.expect("it is empty");
     world.settle().await;
     for i in 1..=3 {
         world.stop(i).await;
@@ -102,7 +74,7 @@ async fn an_exact_bucket_serves_during_and_after_the_upgrade_from_level_2() {
         world.settle().await;
         world.put(i, &key, &format!("during {i}")).ok().await;
         assert_eq!(world.values(i % 3 + 1, &key).await, [format!("during {i}")]);
-        assert_eq!(level(&world, i), Release::THIRD.level);
+        assert_eq!(level(&world, i), Release::PREVIOUS.level);
     }
     world.member(1).node.cluster.upgrades.finish().await.expect("all are upgraded");
     assert_eq!(level(&world, 1), Release::THIS.level);
@@ -133,7 +105,7 @@ async fn an_operator_ends_the_hold_but_not_before_all_are_upgraded() {
 
 #[tokio::test(start_paused = true)]
 async fn an_upgrade_finishes_although_another_change_is_decided_meanwhile() {
-    let mut world = World::new(3).running(Release::THIRD).started().await.running(Release::THIS);
+    let mut world = World::new(3).running(Release::PREVIOUS).started().await.running(Release::THIS);
     for i in 1..=3 {
         world.stop(i).await;
         world.start(&[i]).await;
@@ -160,13 +132,23 @@ async fn finishing_a_finished_upgrade_succeeds() {
 
 #[tokio::test(start_paused = true)]
 async fn an_old_release_does_not_get_into_a_cluster_of_a_higher_level() {
-    let mut world = World::new(3).started().await.running(Release::FIRST);
+    let mut world = World::new(3).started().await.running(Release::PREVIOUS);
     world.start_candidate(4, false).await;
     world.settle().await;
     let join =
         JoinRequest { id: id(4), peer: Some(address(4).to_string()), zone: None, weight: None };
     let refused = world.change(1, ChangeRequest { join: vec![join], ..<_>::default() }).await;
     let Err(TopologyError::Wrong(why)) = refused else { panic!("{refused:?}") };
-    assert!(why.contains("node-4 runs release 0.1.0"), "{why}");
+    assert!(why.contains("node-4 runs release 0.6.0"), "{why}");
     assert!(why.contains(Release::THIS.version), "{why}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn founders_of_two_releases_form_no_cluster() {
+    let mut world = World::new(2).running(Release::PREVIOUS);
+    world.launch(1).await;
+    let mut world = world.running(Release::THIS);
+    world.launch(2).await;
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert!(!world.serves(1) && !world.serves(2));
 }

@@ -7,8 +7,7 @@
 //!
 //! A vnode is received from its current replicas. If a bucket's n changes, the bucket's keys come from the vnodes of
 //! its old *table* (the vnodes of one replication factor). Each vnode's progress is on disk and belongs to one
-//! transition. After a crash, the bulk copy goes on at its stored key. Below feature level 4, `reconcile` finishes it by
-//! fetching the missing records. Records are merged, never overwritten.
+//! transition. After a crash, the bulk copy goes on at its stored key.  Records are merged, never overwritten.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -29,7 +28,7 @@ use starling_peer::messages::{Answer, Carried, Progress, Refusal, Request};
 use starling_protocol::cluster::Moves;
 use starling_protocol::cluster::{TransitionId, TransitionPhase};
 use starling_storage::{Batch, Syncing};
-use starling_types::{KeyPath, LARGE_NODES_SINCE, ReplicationFactor, VnodeId};
+use starling_types::{KeyPath, ReplicationFactor, VnodeId};
 
 /// How many vnodes are received at once. While clients are being served, only one is received at a time.
 const VNODES_TOGETHER: usize = 4;
@@ -180,7 +179,7 @@ impl Transfer {
         }
         // Copying everything is cheaper than comparing digests, unless much of the vnode may be here already.
         let by_pages = self.incoming.touch(job.vnode)
-            || (has_cursors(layout) && !is_resumed(layout, job.vnode))
+            || !is_resumed(layout, job.vnode)
             || !self.disposal.holds_records(job.vnode).await?;
         for table in &job.from {
             // A vnode that this node already holds needs no bulk copy.
@@ -340,7 +339,7 @@ impl Transfer {
         vnode: VnodeId,
         cursor: (ReplicationFactor, KeyPath),
     ) -> anyhow::Result<()> {
-        let Some(by) = layout.state.transition_id().filter(|_| has_cursors(layout)) else {
+        let Some(by) = layout.state.transition_id() else {
             return Ok(());
         };
         let taken = TakenIn { copied_to: Some(cursor), ..self.incoming.get(vnode, by) };
@@ -455,10 +454,6 @@ impl Transfer {
 
 fn bytes_of(records: &[(KeyPath, Carried)]) -> u64 {
     records.iter().map(|(_, carried)| carried.record.len() as u64).sum()
-}
-
-fn has_cursors(layout: &Layout) -> bool {
-    layout.state.features.level() >= LARGE_NODES_SINCE
 }
 
 /// The number of leading records needed to reach `bytes`; at least one, unless `records` is empty.

@@ -19,7 +19,7 @@ use crate::transfer::incoming::{Passed, TakenIn};
 use crate::transfer::receive::Job;
 use starling_peer::messages::{Answer, Carried, Request};
 use starling_protocol::cluster::{TransitionId, TransitionPhase};
-use starling_types::{KeyPath, LARGE_NODES_SINCE, NodeId, ReplicationFactor, VnodeId};
+use starling_types::{KeyPath, NodeId, ReplicationFactor, VnodeId};
 
 /// How many vnodes' roots are compared in one message.
 const ROOTS_AT_ONCE: usize = 64;
@@ -180,7 +180,7 @@ impl Transfer {
         let mut after: Option<KeyPath> = None;
         anyhow::ensure!(self.replica.trees.is_ready(vnode), "its hash trees");
         let mut root = self.replica.trees.known_root(vnode);
-        let can_skip = table == vnode.table && layout.state.features.level() >= LARGE_NODES_SINCE;
+        let can_skip = table == vnode.table;
         loop {
             let request = match can_skip.then(|| self.replica.trees.known_leaves(vnode)).flatten() {
                 Some(leaves) => Request::DigestsOfOtherLeaves { vnode, after, leaves },

@@ -3,7 +3,7 @@
 //! Every other replica is read from beginning to end, even if it is incomplete itself. Afterwards this vnode has all
 //! surviving data, and counts towards R again. Writes arrive as usual meanwhile. Records are merged, never overwritten.
 //!
-//! From feature level 4 on, both sides hash their records page by page, and only those that differ are sent.
+//! Both sides hash their records page by page, and only those that differ are sent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use starling_protocol::cluster::Role;
 use starling_protocol::merkle::packed;
 use starling_storage::schema::parse_record_key;
 use starling_storage::{Space, Syncing};
-use starling_types::{KeyPath, LARGE_NODES_SINCE, VnodeId};
+use starling_types::{KeyPath, VnodeId};
 
 /// The name of the task.
 pub const REFILL_TASK: &str = "mending";
@@ -259,16 +259,13 @@ impl Refill {
         Ok((page, own.partition_point(|key| range.contains(key))))
     }
 
-    /// Hashes this node's next records. `None` below feature level 4, and if they can't be read.
+    /// Hashes this node's next records. `None` if they can't be read.
     async fn own_page(
         &self,
         vnode: VnodeId,
         after: Option<&KeyPath>,
         max_bytes: u32,
     ) -> Option<OwnPage> {
-        if self.layout.level() < LARGE_NODES_SINCE {
-            return None;
-        }
         let (store, range) = (&self.disk.store, records_between(vnode, after, None));
         let page = store.scan(Space::Records, range, page_of(max_bytes)).await.ok()?;
         let up_to = match page.next {

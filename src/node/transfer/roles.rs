@@ -38,7 +38,7 @@ impl Transfer {
     ) -> Result<(), RolesError> {
         self.replica.register_buckets(layout);
         if before.is_none() {
-            self.replica.skip_scans_if_empty(layout).await?;
+            self.replica.skip_scans_if_empty().await?;
         }
         let own: BTreeSet<VnodeId> = layout.own_vnodes().into_iter().collect();
         let transition = layout.state.transition_id();

@@ -154,7 +154,8 @@ async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     timeout(LONG, looking).await.unwrap_or_else(|_| panic!("never: {what}"));
 }
 
-const UPGRADE: &[u8] = b"GET /v1/peer HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\n\
+const UPGRADE: &[u8] =
+    b"GET /v1/peer HTTP/1.1\r\nHost: a\r\nStarling-Versions: 16-17\r\nConnection: Upgrade\r\n\
     Upgrade: starling-peer/1\r\nStarling-Lane: data\r\n\r\n";
 
 /// Reads up to the end of the HTTP headers.

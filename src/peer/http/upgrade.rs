@@ -5,11 +5,11 @@
 //! Connection: Upgrade                   Connection: Upgrade
 //! Upgrade: starling-peer/1              Upgrade: starling-peer/1
 //! Starling-Lane: data
-//! Starling-Versions: 11-12              Starling-Version: 12
+//! Starling-Versions: 16-17              Starling-Version: 17
 //! ```
 //!
-//! The listener chooses the newest message version that both sides support. A missing version header means version 11
-//! (release 0.1.0). Without a common version, the listener responds with 426 and its own versions.
+//! The listener chooses the newest message version that both sides support.  Without a common version, or without
+//! the header, it responds with 426 and its own versions.
 
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, HeaderName, UPGRADE};
@@ -21,7 +21,7 @@ use hyper_util::rt::TokioIo;
 use crate::address::PeerAddress;
 use crate::transport::Lane;
 use starling_tls::Stream;
-use starling_types::{FIRST_MESSAGE_VERSION, MessageVersions};
+use starling_types::MessageVersions;
 
 const PATH: &str = "/v1/peer";
 const PROTOCOL: HeaderValue = HeaderValue::from_static("starling-peer/1");
@@ -62,9 +62,7 @@ pub fn agreed<B>(response: &Response<B>, versions: MessageVersions) -> Agreed {
     let headers = response.headers();
     let is_peer = names_protocol(headers);
     if is_peer && response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        let chosen = headers.get(VERSION).map_or(Some(FIRST_MESSAGE_VERSION), |value| {
-            value.to_str().ok().and_then(|text| text.parse().ok())
-        });
+        let chosen = headers.get(VERSION).and_then(|value| value.to_str().ok()?.parse().ok());
         return match chosen.filter(|version| versions.include(*version)) {
             Some(version) => Agreed::On(version),
             None => Agreed::OnNone,
@@ -97,17 +95,9 @@ pub fn answer<B>(request: &Request<B>, versions: MessageVersions) -> (Response<F
             false,
         );
     }
-    let theirs = match request.headers().get(VERSIONS).map(|value| value.to_str()) {
-        None => Some(MessageVersions::FIRST),
-        Some(text) => text.ok().and_then(|text| text.parse().ok()),
-    };
-    let Some(theirs) = theirs else {
-        return (
-            refusal(StatusCode::BAD_REQUEST, "Starling-Versions must be a range such as 11-12\n"),
-            false,
-        );
-    };
-    let Some(version) = versions.common_with(theirs) else {
+    let theirs =
+        request.headers().get(VERSIONS).and_then(|value| value.to_str().ok()?.parse().ok());
+    let Some(version) = theirs.and_then(|theirs| versions.common_with(theirs)) else {
         let text = "speaks only other versions of the messages\n";
         let mut response = refusal(StatusCode::UPGRADE_REQUIRED, text);
         response.headers_mut().insert(UPGRADE, PROTOCOL);

@@ -8,19 +8,19 @@ use starling_protocol::cluster::register::Vote;
 use starling_protocol::cluster::{ClusterState, StateDelta};
 use starling_protocol::listing::ListedPage;
 use starling_protocol::merkle::LeafIndex;
-use starling_protocol::operation::{OperationError, WriteAnswer};
+use starling_protocol::operation::OperationError;
 use starling_protocol::pull::{AllNotes, PullId, PullNote};
 use starling_types::{HlcStamp, KeyPath, PurgeNumber, VnodeId};
 
 use super::{
-    Abilities, Candidate, Carried, ExactAnswer, GreetingAnswer, HelloAnswer, Holdings, Minted,
-    Newcomer, Packed, Page, Progress, PurgeNumbers, Refusal, Reply, Status,
+    Abilities, Candidate, Carried, ExactAnswer, GreetingAnswer, HelloAnswer, Holdings, Newcomer,
+    Page, Progress, PurgeNumbers, Refusal, Retired, Status,
 };
 
 /// A successful response. Each variant names the request that it responds to.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Answer {
-    /// To [`Part::Record`](super::Part::Record): the record, `None` if there is none, and the purge number
+    /// To [`Request::ReadHints`](super::Request::ReadHints) with [`Part::Record`](super::Part::Record): the record, `None` if there is none, and the purge number
     /// under which it was read.
     Record(Option<Bytes>, PurgeNumber),
     /// To [`Part::Outline`](super::Part::Outline): the record with empty bodies, and their lengths; `None`
@@ -79,8 +79,7 @@ pub enum Answer {
     SameRoots(Vec<Option<SameRoot>>),
     /// To [`Request::Lacks`](super::Request::Lacks).
     Lacks(Vec<KeyPath>),
-    /// To [`Request::Write`](super::Request::Write).
-    Written(Box<Result<WriteAnswer, WriteFailure>>),
+    Retired24(Retired),
     /// To [`Request::Inspect`](super::Request::Inspect).
     Held(Held),
     /// To [`Request::Page`](super::Request::Page).
@@ -89,70 +88,60 @@ pub enum Answer {
     Offer(Box<Offer>),
     /// To [`Request::Hello`](super::Request::Hello).
     Hello(Box<HelloAnswer>),
-    /// To [`Request::Upgrade`](super::Request::Upgrade). Since version 12.
+    /// To [`Request::Upgrade`](super::Request::Upgrade).
     Upgrade(Box<Abilities>),
-    /// To [`Request::Mint`](super::Request::Mint). Since version 12.
-    Minted(Box<Minted>),
-    /// To [`Request::Batch`](super::Request::Batch), for each request in turn. Since version 12.
-    Batch(Vec<Packed<Reply>>),
+    Retired30(Retired),
+    Retired31(Retired),
     /// To [`Request::List`](super::Request::List): one page per vnode, in order. Trailing vnodes that were not read are
-    /// omitted. Since version 12.
+    /// omitted.
     Listed(Vec<Result<ListedPage, Refusal>>),
-    /// To [`Request::Holdings`](super::Request::Holdings): `None` if the node has no data of the bucket. Since version
-    /// 12.
+    /// To [`Request::Holdings`](super::Request::Holdings): `None` if the node has no data of the bucket.
     Holdings(Option<Holdings>),
-    /// To [`Request::Turn`](super::Request::Turn): `None` if another write has the turn. Otherwise the turn is granted,
-    /// with the heads as in [`Answer::Heads`] or the reason why they can't be read. Since version 12.
-    Turn(Option<Result<Option<Bytes>, Refusal>>),
-    /// To [`Request::Status`](super::Request::Status). Since version 12.
+    Retired34(Retired),
+    /// To [`Request::Status`](super::Request::Status).
     Status(Box<Status>),
-    /// To [`Request::Greet`](super::Request::Greet). Since version 13.
+    /// To [`Request::Greet`](super::Request::Greet).
     Greeted(Box<GreetingAnswer>),
-    /// To [`Request::PurgeNumbers`](super::Request::PurgeNumbers). Since version 13.
-    PurgeNumbers(Box<PurgeNumbers>),
-    /// To [`Request::Survey`](super::Request::Survey). Since version 13.
+    Retired37(Retired),
+    /// To [`Request::Survey`](super::Request::Survey).
     Newcomer(Box<Newcomer>),
-    /// To [`Request::Changes`](super::Request::Changes). Since version 13.
+    /// To [`Request::Changes`](super::Request::Changes).
     Changes(Box<super::ChangesAnswer>),
-    /// To [`Request::Census`](super::Request::Census). Since version 13.
-    Census(Vec<(starling_types::Bucket, super::BucketCount)>),
-    /// To [`Request::Exact`](super::Request::Exact). Since version 13.
+    Retired40(Retired),
+    /// To [`Request::Exact`](super::Request::Exact).
     Exact(Box<ExactAnswer>),
     /// To [`Request::Witness`](super::Request::Witness): the node's current boot and disk position, or `None` if the
-    /// disk was rolled back. Since version 14.
+    /// disk was rolled back.
     Witness(Option<starling_protocol::changes::Witness>),
     /// To [`Request::Dropped`](super::Request::Dropped): the greatest revision that the bucket may have issued, or
-    /// `None` if the node has not confirmed the drop yet. Since version 14.
+    /// `None` if the node has not confirmed the drop yet.
     Dropped(Option<u64>),
-    /// Replaces [`Answer::Minted`] if the response includes a document's incremented counters, or a session token.
-    /// Since version 14.
-    MintedExtended(Box<Minted>, starling_protocol::document::Counters, Option<String>),
-    /// To [`Request::Index`](super::Request::Index). Since version 14.
+    Retired44(Retired),
+    /// To [`Request::Index`](super::Request::Index).
     Index(Box<super::IndexAnswer>),
     /// To [`Request::Sizes`](super::Request::Sizes): the bytes of each bucket, or `None` if some vnode is not measured.
-    /// Since version 14.
     Sizes(Vec<Option<u64>>),
-    /// To [`Request::PullNotes`](super::Request::PullNotes). Since version 14.
+    /// To [`Request::PullNotes`](super::Request::PullNotes).
     PullNotes(Vec<(PullId, PullNote)>),
-    /// To [`Request::AllNotes`](super::Request::AllNotes). Since version 15.
+    /// To [`Request::AllNotes`](super::Request::AllNotes).
     AllNotes(Box<AllNotes>),
-    /// To [`Request::Bundle`](super::Request::Bundle), for each request in turn. Since version 15.
+    /// To [`Request::Bundle`](super::Request::Bundle), for each request in turn.
     Bundle(Vec<super::KeyReply>),
     /// To [`Request::StateAfter`](super::Request::StateAfter) and [`Request::Announce`](super::Request::Announce), in
-    /// place of [`Answer::State`]. `None` if the receiver has the sender's state. Since version 15.
+    /// place of [`Answer::State`]. `None` if the receiver has the sender's state.
     Delta(Option<Box<StateDelta>>),
-    /// To [`Request::Candidates`](super::Request::Candidates). Since version 15.
+    /// To [`Request::Candidates`](super::Request::Candidates).
     Candidates(Vec<Candidate>),
-    /// To [`Request::FoundWithAll`](super::Request::FoundWithAll). Since version 15.
+    /// To [`Request::FoundWithAll`](super::Request::FoundWithAll).
     Offers(Box<Offer>, Vec<HeardOffer>),
-    /// To [`Request::UsedNames`](super::Request::UsedNames), with the key to go on from. Since version 15.
+    /// To [`Request::UsedNames`](super::Request::UsedNames), with the key to go on from.
     UsedNames(Vec<starling_types::Bucket>, Option<Bytes>),
-    /// Replaces [`Answer::PurgeNumbers`] from feature level 4 on. Since version 15.
-    PurgesAndDetails(Box<PurgeNumbers>, Box<super::VnodeDetails>),
-    /// To [`Request::Health`](super::Request::Health). Since version 16.
+    /// To [`Request::PurgeNumbers`](super::Request::PurgeNumbers).
+    PurgeNumbers(Box<PurgeNumbers>, Box<super::VnodeDetails>),
+    /// To [`Request::Health`](super::Request::Health).
     Health(super::HealthAnswer),
-    /// To [`Request::CensusWithExpired`](super::Request::CensusWithExpired). Since version 16.
-    CensusWithExpired(Vec<(starling_types::Bucket, super::BucketCensus)>),
+    /// To [`Request::Census`](super::Request::Census).
+    Census(Vec<(starling_types::Bucket, super::BucketCensus)>),
 }
 
 /// A node's keys in some leaves of a vnode.

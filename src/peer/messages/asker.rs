@@ -40,13 +40,11 @@ impl Request {
             | Self::PurgeNumbers
             | Self::Health(_)
             | Self::Upgrade(UpgradeAsk::Introduce) => Asker::MemberInAnyState,
-            Self::Read { .. }
+            Self::ReadHints { .. }
             | Self::Merge { .. }
             | Self::Hint { .. }
-            | Self::Write(_)
             | Self::Inspect { .. }
             | Self::Census(_)
-            | Self::CensusWithExpired(_)
             | Self::Sizes(..)
             | Self::PullNotes
             | Self::AllNotes
@@ -79,16 +77,18 @@ impl Request {
             | Self::PageOfOtherRecords { .. }
             | Self::Progress
             | Self::Upgrade(_)
-            | Self::Mint(_)
-            | Self::MintExtended(_)
-            | Self::Batch(_)
             | Self::Bundle(_)
             | Self::List(_)
             | Self::Changes(_)
             | Self::Holdings { .. }
-            | Self::Turn { .. }
             | Self::Exact(_)
             | Self::Status => Asker::Member,
+            Self::Retired3(never)
+            | Self::Retired33(never)
+            | Self::Retired34(never)
+            | Self::Retired37(never)
+            | Self::Retired43(never)
+            | Self::Retired47(never) => match *never {},
         }
     }
 }

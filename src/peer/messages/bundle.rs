@@ -1,9 +1,9 @@
-//! The requests about keys that a coordinator sends to one node in one step, and their responses. Since version 15.
+//! The requests about keys that a coordinator sends to one node in one step, and their responses.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Carried, ExtendedMint, ForwardedWrite, Minted, Part, ProbedHeads, Refusal};
+use super::{Carried, ExtendedMint, ForwardedWrite, Minted, Part, ProbedHeads, Refusal};
 use starling_protocol::causality::BodyLengths;
 use starling_protocol::document::Counters;
 use starling_types::{KeyPath, PurgeNumber, ReplicationFactor, RequestId};
@@ -39,26 +39,29 @@ pub enum KeyAsk {
     Merge { path: KeyPath, table: ReplicationFactor, record: Carried },
     /// Mints a write, or forwards it to an earlier replica.
     Mint(Box<ExtendedMint>),
-    /// Like [`KeyAsk::Mint`], for a sick receiver, because no healthy replica is left. Only nodes of version 16 say that
-    /// they are sick.
+    /// Like [`KeyAsk::Mint`], for a sick receiver, because no healthy replica is left.
     MintAsLastResort(Box<ExtendedMint>),
     /// Like [`KeyAsk::Turn`], for a write of a busy key that shares no round. [`Refusal::Later`] if the key gets too many
-    /// of them. Since version 16.
+    /// of them.
     LoneTurn { path: KeyPath, table: ReplicationFactor },
-    /// Like [`KeyAsk::Mint`], with heads that can spare the minter its read. Since version 16.
+    /// Like [`KeyAsk::Mint`], with heads that can spare the minter its read.
     MintAfterRead(Box<ExtendedMint>, Box<ProbedHeads>),
     /// Like [`KeyAsk::Merge`], for a read that fails without it. A full disk takes it from its reserve. Since version 17.
     MergeFromReserve { path: KeyPath, table: ReplicationFactor, record: Carried },
 }
 
-/// A successful response to a [`KeyRequest`]. Each variant means the same as the [`Answer`] of its name.
+/// A successful response to a [`KeyRequest`]. The first four variants mean the same as the [`Answer`](super::Answer) of
+/// their name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum KeyAnswer {
     Record(Option<Bytes>, PurgeNumber),
     Outline(Option<(Bytes, BodyLengths)>),
     Heads(Option<Bytes>),
     Digest(u64),
+    /// `None` if another write has the turn. Otherwise the turn is granted, with the heads or the reason why they can't be
+    /// read.
     Turn(Option<Result<Option<Bytes>, Refusal>>),
+    /// The record is merged and stored, as the `durability` setting requires.
     Merged,
     /// With the counters that the write has incremented, and its session token.
     Minted(Box<Minted>, Counters, Option<String>),
@@ -143,25 +146,6 @@ impl KeyAnswer {
             Self::Record(Some(record), _) => USUAL_BYTES + record.len(),
             Self::Minted(..) => 2 * USUAL_BYTES,
             _ => USUAL_BYTES,
-        }
-    }
-}
-
-impl From<KeyAnswer> for Answer {
-    fn from(answer: KeyAnswer) -> Self {
-        match answer {
-            KeyAnswer::Record(record, purge) => Self::Record(record, purge),
-            KeyAnswer::Outline(outline) => Self::Outline(outline),
-            KeyAnswer::Heads(heads) => Self::Heads(heads),
-            KeyAnswer::Digest(digest) => Self::Digest(digest),
-            KeyAnswer::Turn(turn) => Self::Turn(turn),
-            KeyAnswer::Merged => Self::Merged(None),
-            KeyAnswer::Minted(minted, counters, None) if counters.is_empty() => {
-                Self::Minted(minted)
-            }
-            KeyAnswer::Minted(minted, counters, session) => {
-                Self::MintedExtended(minted, counters, session)
-            }
         }
     }
 }

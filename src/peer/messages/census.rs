@@ -20,17 +20,11 @@ impl std::ops::AddAssign for BucketCount {
     }
 }
 
-/// A bucket's live keys in some vnodes, and its expired values that still take space. Since version 16.
+/// A bucket's live keys in some vnodes, and its expired values that still take space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketCensus {
     pub live: BucketCount,
     pub expired_bytes: u64,
-}
-
-impl From<BucketCount> for BucketCensus {
-    fn from(live: BucketCount) -> Self {
-        Self { live, expired_bytes: 0 }
-    }
 }
 
 impl std::ops::AddAssign for BucketCensus {

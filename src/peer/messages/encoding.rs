@@ -5,12 +5,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{
-    Answer, Envelope, EnvelopeRef, Gossip, KeyAnswer, Mark, Packed, PurgeOrder, Refusal, Reply,
-    Request,
+    Answer, Envelope, EnvelopeRef, Gossip, HealthAsk, KeyAnswer, Mark, Refusal, Reply, Request,
 };
 use starling_protocol::cluster::ClusterState;
 use starling_protocol::cluster::register::{Ask, Vote};
-use starling_types::{DataIncarnation, FIRST_MESSAGE_VERSION, MessageVersions, TraceParent};
+use starling_types::{DataIncarnation, MessageVersions, Release, TraceParent};
 
 /// The tag of `Aside::time_ms`.
 const TIME: u32 = 1;
@@ -26,16 +25,16 @@ const SENDER: u32 = 4;
 
 /// The tag of `Aside::strain`.
 const STRAIN: u32 = 5;
-const STRAIN_SINCE: u8 = 14;
 
 /// The tag of `Aside::own_clock_ms`.
 const OWN_CLOCK: u32 = 6;
-const OWN_CLOCK_SINCE: u8 = 16;
 
-/// The first protocol version that carries `Aside::mark` and `Aside::sender`.
-const MARKS_SINCE: u8 = 13;
+/// The version of release 0.6.0.
+const PREVIOUS: u8 = Release::PREVIOUS.level.message_version();
 
-/// Optional metadata sent with a message. The first protocol version can't carry any of it.
+const NEWEST: u8 = Release::THIS.level.message_version();
+
+/// Optional metadata sent with a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Aside {
     /// The sender's time, in ms since 1970.
@@ -56,7 +55,7 @@ pub struct Aside {
 impl Aside {
     /// Appends the fields in the format of [`Tagged`](starling_protocol::tagged::Tagged). Avoids allocating, because it
     /// runs for every message.
-    fn write(self, version: u8, bytes: &mut Vec<u8>) {
+    fn write(self, bytes: &mut Vec<u8>) {
         let count = bytes.len();
         bytes.push(0);
         // Tags and lengths are below 128, so each takes one byte as a varint.
@@ -72,16 +71,16 @@ impl Aside {
         if let Some(trace) = self.trace {
             add(TRACE, postcard::to_slice(&trace, buffer).expect("two numbers fit"));
         }
-        if let Some(mark) = self.mark.filter(|_| version >= MARKS_SINCE) {
+        if let Some(mark) = self.mark {
             add(MARK, &mark.to_bytes());
         }
-        if let Some(sender) = self.sender.filter(|_| version >= MARKS_SINCE) {
+        if let Some(sender) = self.sender {
             add(SENDER, postcard::to_slice(&sender, buffer).expect("a number fits"));
         }
-        if let Some(strain) = self.strain.filter(|_| version >= STRAIN_SINCE) {
+        if let Some(strain) = self.strain {
             add(STRAIN, &[strain]);
         }
-        if let Some(clock_ms) = self.own_clock_ms.filter(|_| version >= OWN_CLOCK_SINCE) {
+        if let Some(clock_ms) = self.own_clock_ms {
             add(OWN_CLOCK, postcard::to_slice(&clock_ms, buffer).expect("a number fits"));
         }
     }
@@ -128,60 +127,19 @@ pub trait Versioned {
 
 impl Versioned for ClusterState {
     fn since(&self) -> u8 {
-        self.features.level().message_version()
+        self.features.needed_level().message_version()
     }
 }
 
 impl Versioned for Request {
     fn since(&self) -> u8 {
         match self {
-            Self::Upgrade(_)
-            | Self::Mint(_)
-            | Self::Batch(_)
-            | Self::List(_)
-            | Self::Holdings { .. }
-            | Self::Turn { .. }
-            | Self::Status => 12,
-            Self::Greet(_) | Self::PurgeNumbers | Self::Survey(_) => 13,
-            Self::Exact(request) => request.ask.since(),
-            Self::Witness(_)
-            | Self::Dropped
-            | Self::MintExtended(_)
-            | Self::Index(_)
-            | Self::Sizes(..)
-            | Self::PullNotes
-            | Self::Purge { order: PurgeOrder::Holds(_), .. } => 14,
-            Self::Bundle(bundle) if bundle.uses_reserve() => 17,
-            Self::AllNotes
-            | Self::Bundle(_)
-            | Self::AcceptDelta(_)
-            | Self::KeepDelta(_)
-            | Self::LearnDelta(_)
-            | Self::StateAfter(_)
-            | Self::Announce(_)
-            | Self::Candidates
-            | Self::FoundWithAll(_)
-            | Self::UsedNames(_)
-            | Self::Parts(..)
-            | Self::KeysOfParts(..)
-            | Self::DigestsOfOtherLeaves { .. }
-            | Self::PageOfOtherRecords { .. } => 15,
-            Self::Health(super::HealthAsk::Room(_)) => 17,
-            Self::Health(_)
-            | Self::CensusWithExpired(_)
-            | Self::Purge {
-                order: PurgeOrder::ConfirmExpired { .. } | PurgeOrder::FreeExpired(_),
-                ..
-            } => 16,
-            Self::Changes(_) => 13,
+            Self::Bundle(bundle) if bundle.uses_reserve() => NEWEST,
+            Self::Health(HealthAsk::Room(_)) => NEWEST,
             Self::Learn(state) | Self::Keep(state) => state.since(),
-            Self::Census(_) => 13,
             Self::Recover(recovery) => recovery.state.since(),
-            Self::Vote(ask) => match &**ask {
-                Ask::Accept(_, state) => state.since(),
-                Ask::Prepare(_) => FIRST_MESSAGE_VERSION,
-            },
-            _ => FIRST_MESSAGE_VERSION,
+            Self::Vote(ask) if let Ask::Accept(_, state) = &**ask => state.since(),
+            _ => PREVIOUS,
         }
     }
 
@@ -189,13 +147,9 @@ impl Versioned for Request {
         USUAL_BYTES
             + match self {
                 Self::Merge { record, .. } | Self::Hint { record, .. } => record.record.len(),
-                Self::Batch(requests) => requests.iter().map(Packed::length).sum(),
                 Self::Bundle(bundle) => bundle.requests.iter().map(|it| it.ask.length()).sum(),
                 Self::Exact(request) => request.ask.value_bytes(),
-                other => other
-                    .forwarded()
-                    .and_then(|write| write.mutation.content.value())
-                    .map_or(0, |value| value.body.len()),
+                _ => 0,
             }
     }
 }
@@ -219,46 +173,12 @@ impl Versioned for EnvelopeRef<'_> {
 impl Versioned for Reply {
     fn since(&self) -> u8 {
         match self {
-            Ok(
-                Answer::Upgrade(_)
-                | Answer::Minted(_)
-                | Answer::Batch(_)
-                | Answer::Listed(_)
-                | Answer::Holdings(_)
-                | Answer::Turn(_)
-                | Answer::Status(_),
-            )
-            | Err(Refusal::LateByClock(_) | Refusal::Closed | Refusal::Stranger) => 12,
-            Ok(Answer::Greeted(_) | Answer::PurgeNumbers(_) | Answer::Newcomer(_))
-            | Err(Refusal::OtherStart) => 13,
-            Ok(Answer::Changes(_)) => 13,
-            Ok(Answer::Exact(answer)) => answer.since(),
-            Ok(
-                Answer::Witness(_)
-                | Answer::Dropped(_)
-                | Answer::MintedExtended(..)
-                | Answer::Index(_)
-                | Answer::Sizes(_)
-                | Answer::PullNotes(_),
-            ) => 14,
-            Ok(
-                Answer::AllNotes(_)
-                | Answer::Bundle(_)
-                | Answer::Delta(_)
-                | Answer::Candidates(_)
-                | Answer::Offers(..)
-                | Answer::UsedNames(..)
-                | Answer::PurgesAndDetails(..),
-            ) => 15,
-            Ok(Answer::Health(_) | Answer::CensusWithExpired(_)) | Err(Refusal::Sick(_)) => 16,
-            Err(Refusal::Unproven | Refusal::MembersUnproven(_)) => 17,
+            Err(Refusal::Unproven | Refusal::MembersUnproven(_)) => NEWEST,
             Ok(Answer::State(state)) => state.since(),
-            Ok(Answer::Census(_)) => 13,
-            Ok(Answer::Vote(vote)) => match &**vote {
-                Vote::Promised(Some((_, state))) => state.since(),
-                _ => FIRST_MESSAGE_VERSION,
-            },
-            _ => FIRST_MESSAGE_VERSION,
+            Ok(Answer::Vote(vote)) if let Vote::Promised(Some((_, state))) = &**vote => {
+                state.since()
+            }
+            _ => PREVIOUS,
         }
     }
 
@@ -266,7 +186,6 @@ impl Versioned for Reply {
         USUAL_BYTES
             + match self {
                 Ok(Answer::Record(Some(record), _)) => record.len(),
-                Ok(Answer::Batch(replies)) => replies.iter().map(Packed::length).sum(),
                 Ok(Answer::Bundle(replies)) => {
                     replies.iter().flatten().map(KeyAnswer::length).sum()
                 }
@@ -277,7 +196,7 @@ impl Versioned for Reply {
 
 impl Versioned for Gossip {
     fn since(&self) -> u8 {
-        FIRST_MESSAGE_VERSION
+        PREVIOUS
     }
 }
 
@@ -303,17 +222,11 @@ pub fn encode_with<T: Serialize + Versioned>(
     }
     let mut buffer = Vec::with_capacity(message.length() + USUAL_BYTES);
     buffer.push(version);
-    let mut bytes = append(message, buffer);
-    if version > FIRST_MESSAGE_VERSION {
-        aside.write(version, &mut bytes);
-    }
-    Ok(Bytes::from(bytes))
-}
-
-/// Appends an encoded value to a buffer.
-pub(super) fn append<T: Serialize>(value: &T, buffer: Vec<u8>) -> Vec<u8> {
     // Unlike `to_extend`, this copies each slice in one piece.
-    postcard::serialize_with_flavor(value, buffer).expect("plain data always encodes")
+    let encoded = postcard::serialize_with_flavor(message, buffer);
+    let mut bytes: Vec<u8> = encoded.expect("plain data always encodes");
+    aside.write(&mut bytes);
+    Ok(Bytes::from(bytes))
 }
 
 /// Reads a message in any version that this node speaks; never panics, whatever the bytes.
@@ -340,11 +253,8 @@ pub fn decode_with<T: DeserializeOwned + Versioned>(
         return Err(Refusal::Version(spoken.newest()));
     }
     let (message, rest) = postcard::take_from_bytes::<T>(body).map_err(|_| Refusal::Malformed)?;
-    let aside = match version {
-        FIRST_MESSAGE_VERSION => rest.is_empty().then(Aside::default),
-        _ => Aside::read(rest),
-    };
-    let aside = aside.filter(|_| message.since() <= version).ok_or(Refusal::Malformed)?;
+    let aside =
+        Aside::read(rest).filter(|_| message.since() <= version).ok_or(Refusal::Malformed)?;
     Ok((message, aside))
 }
 
@@ -364,18 +274,6 @@ pub fn encode_request(
 #[inline(never)]
 pub fn decode_request(bytes: &[u8], spoken: MessageVersions) -> Result<(Envelope, Aside), Refusal> {
     decode_with(bytes, spoken)
-}
-
-/// Nests requests in one [`Request::Batch`].
-#[inline(never)]
-pub fn pack_requests(requests: &[Request]) -> Request {
-    Request::Batch(requests.iter().map(Packed::of).collect())
-}
-
-/// [`Packed::open`] for a reply.
-#[inline(never)]
-pub fn unpack_reply(reply: &Packed<Reply>) -> Result<Reply, Refusal> {
-    reply.open()
 }
 
 /// [`encode_with`] for a reply.

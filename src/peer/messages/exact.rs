@@ -1,4 +1,4 @@
-//! Peer messages about exact buckets. Since version 13.
+//! Peer messages about exact buckets.
 
 use std::collections::BTreeSet;
 
@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::{IndexPageEnd, IndexRange};
 use crate::Lane;
 use starling_protocol::exact::{
-    CopyOffer, EraHead, GroupMembers, KeyAction, KeyOperation, KeyState, LogPosition, MemberId,
-    Packet, PacketBody, SeatReport, Transaction, TransactionOutcome,
+    CopyOffer, EraHead, GroupMembers, KeyAction, KeyState, LogPosition, MemberId, Packet,
+    SeatReport, Transaction, TransactionOutcome,
 };
 use starling_protocol::operation::Acks;
-use starling_types::{ACCOUNTS_SINCE, Bucket, Key, KeyRange, Order};
+use starling_types::{Bucket, Key, KeyRange, Order};
 
 /// A request about a bucket's group, as the sender's cluster state defines it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -39,9 +39,9 @@ pub enum ExactAsk {
     ReadStale(ExactQuery),
     /// Waits until the receiver's state has a later revision than this one.
     Wait(u64),
-    /// Asks the receiver to forward a request to its leader, which the sender can't reach. Since version 14.
+    /// Asks the receiver to forward a request to its leader, which the sender can't reach.
     Relay(Relayed),
-    /// Like [`Self::Copy`], for a member that has rows of an earlier attempt. Since version 15.
+    /// Like [`Self::Copy`], for a member that has rows of an earlier attempt.
     CopyOver(MemberId, Option<CopyCursor>, HeldRows),
 }
 
@@ -100,11 +100,11 @@ pub enum QueriedKeys {
     Range(KeyRange, Order),
     /// The keys with a prefix that have changed after a revision, in the order of their changes.
     Changed(u64, Bytes),
-    /// These keys, all at one moment. The page is cut short if their values are too large. Since version 14.
+    /// These keys, all at one moment. The page is cut short if their values are too large.
     Each(Vec<Key>),
-    /// The keys at some positions of an index, all at one moment. Since version 14.
+    /// The keys at some positions of an index, all at one moment.
     Indexed(IndexRange),
-    /// Counts those keys. The page has only keys whose values have expired, for the leader to remove. Since version 16.
+    /// Counts those keys. The page has only keys whose values have expired, for the leader to remove.
     Counted(IndexRange),
 }
 
@@ -149,38 +149,23 @@ pub enum ExactAnswer {
     Closed,
     /// Nothing was done: the leader's disk is nearly full, or too many of the others are.
     DiskFull,
-    /// Takes the place of [`Self::Ended`], and says how many disks have the transaction. Since version 14.
+    /// Takes the place of [`Self::Ended`], and says how many disks have the transaction.
     Stored(TransactionOutcome, Acks),
-    /// Takes the place of a leader's [`Self::Found`], and says how many voters have confirmed it. Since version 14.
+    /// Takes the place of a leader's [`Self::Found`], and says how many voters have confirmed it.
     Confirmed(ExactPage, Acks),
-    /// Nothing was done: too few members have a copy of the bucket to store a write safely. Since version 14.
+    /// Nothing was done: too few members have a copy of the bucket to store a write safely.
     TooFewCopies(Acks),
     /// Takes the place of [`Self::Seat`] if the node's data has eras ([`EraHead`]), which that variant can't carry.
-    /// Since version 14.
     SeatWithEras(SeatReport, EraHead),
-    /// Takes the place of [`Self::Confirmed`] for a query of an index. Since version 14.
+    /// Takes the place of [`Self::Confirmed`] for a query of an index.
     Indexed(ExactPage, IndexPageEnd),
     /// To [`ExactAsk::CopyOver`]: the rows of the page that the member lacks, whether each of its own rows is in the page, and
-    /// the cursor of the next page. Since version 15.
+    /// the cursor of the next page.
     OtherRows(Vec<(Bytes, Bytes)>, Vec<bool>, Option<CopyCursor>),
 }
 
 impl ExactAnswer {
-    /// The first protocol version that can encode this response.
-    pub(super) const fn since(&self) -> u8 {
-        match self {
-            Self::Indexed(_, IndexPageEnd::Counted(..)) => 16,
-            Self::Stored(..)
-            | Self::Confirmed(..)
-            | Self::TooFewCopies(_)
-            | Self::SeatWithEras(..)
-            | Self::Indexed(..) => 14,
-            Self::OtherRows(..) => 15,
-            _ => 13,
-        }
-    }
-
-    /// The response to a survey. A state has eras only from feature level 3 on.
+    /// The response to a survey.
     pub fn of_seat(report: Option<SeatReport>) -> Self {
         let era = report.as_ref().and_then(|it| it.held.as_ref()?.head.era.clone());
         match (report, era) {
@@ -217,17 +202,6 @@ impl ExactAnswer {
             _ => None,
         }
     }
-
-    /// Converts the response for a cluster below feature level 3, by removing its counts of acknowledgements.
-    #[must_use]
-    pub fn without_counts(self) -> Self {
-        match self {
-            Self::Stored(outcome, _) => Self::Ended(outcome),
-            Self::Confirmed(page, _) => Self::Found(page),
-            Self::TooFewCopies(_) => Self::Elsewhere(None),
-            other => other,
-        }
-    }
 }
 
 impl ExactPage {
@@ -237,7 +211,7 @@ impl ExactPage {
     }
 }
 
-/// A running member's report on its group, for the cluster's status. Since version 14.
+/// A running member's report on its group, for the cluster's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberReport {
     pub bucket: Bucket,
@@ -291,32 +265,6 @@ impl ExactAsk {
             Self::Read(_) | Self::ReadStale(_) => ("exact-read", Lane::Data),
             Self::Wait(_) => ("exact-wait", Lane::Data),
             Self::Relay(_) => ("exact-relay", Lane::Data),
-        }
-    }
-
-    /// The first protocol version that can encode this request.
-    pub(super) fn since(&self) -> u8 {
-        let is_edit = |it: &KeyOperation| matches!(it.action, KeyAction::Edit { .. });
-        match self {
-            Self::Transact(it) | Self::Relay(Relayed::Transact(it))
-                if it.terms.level >= ACCOUNTS_SINCE =>
-            {
-                15
-            }
-            Self::Read(query) | Self::ReadStale(query) | Self::Relay(Relayed::Read(query))
-                if matches!(query.keys, QueriedKeys::Counted(_)) =>
-            {
-                16
-            }
-            Self::CopyOver(..) => 15,
-            Self::Transact(transaction) if transaction.operations.iter().any(is_edit) => 14,
-            Self::Read(query) | Self::ReadStale(query)
-                if matches!(query.keys, QueriedKeys::Each(_) | QueriedKeys::Indexed(_)) =>
-            {
-                14
-            }
-            Self::Relay(_) | Self::Packet(Packet { body: PacketBody::Summary(..), .. }) => 14,
-            _ => 13,
         }
     }
 

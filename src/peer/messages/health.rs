@@ -1,4 +1,4 @@
-//! The messages about sick nodes (correctness, section 21). Since version 16.
+//! The messages about sick nodes (correctness, section 21).
 
 use std::time::Duration;
 

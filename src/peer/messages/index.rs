@@ -1,4 +1,4 @@
-//! The messages about indexes. Since version 14.
+//! The messages about indexes.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -76,6 +76,6 @@ pub enum IndexPageEnd {
     Building,
     /// Nothing was read: building the unique index failed, because these two keys have the same term.
     Failed(Key, Key),
-    /// Takes the place of [`Self::Read`] if this many keys were only counted. Since version 16.
+    /// Takes the place of [`Self::Read`] if this many keys were only counted.
     Counted(u32, Option<Bytes>),
 }

@@ -7,9 +7,8 @@ impl Request {
     /// The request's metrics label and lane.
     pub fn kind(&self) -> (&'static str, Lane) {
         match self {
-            Self::Read { .. } => ("read", Lane::Data),
+            Self::ReadHints { .. } => ("read", Lane::Data),
             Self::Merge { .. } => ("merge", Lane::Data),
-            Self::Write(_) | Self::Mint(_) | Self::MintExtended(_) => ("write", Lane::Data),
             Self::Inspect { .. } => ("inspect", Lane::Data),
             Self::Page { .. } | Self::PageOfOtherRecords { .. } => ("page", Lane::Background),
             Self::Hint { .. } => ("hint", Lane::Data),
@@ -30,7 +29,7 @@ impl Request {
             Self::Fetch { .. } => ("fetch", Lane::Background),
             Self::Lacks { .. } => ("lacks", Lane::Background),
             Self::Adopt { .. } => ("adopt", Lane::Background),
-            Self::Census(_) | Self::CensusWithExpired(_) => ("census", Lane::Background),
+            Self::Census(_) => ("census", Lane::Background),
             Self::SameRoots(_) => ("same-roots", Lane::Background),
             Self::State | Self::StateAfter(_) => ("state", Lane::Control),
             Self::Learn(_) | Self::LearnDelta(_) => ("learn", Lane::Control),
@@ -46,7 +45,6 @@ impl Request {
             Self::Hello(_) => ("hello", Lane::Control),
             Self::Keep(_) | Self::KeepDelta(_) => ("keep", Lane::Control),
             Self::Upgrade(_) => ("upgrade", Lane::Control),
-            Self::Batch(_) => ("batch", Lane::Data),
             Self::Bundle(bundle) => (bundle.name(), Lane::Data),
             Self::List(_) => ("list", Lane::Data),
             Self::Changes(ask) => (ask.name(), Lane::Data),
@@ -54,7 +52,6 @@ impl Request {
             Self::Sizes(..) => ("sizes", Lane::Data),
             Self::PullNotes | Self::AllNotes => ("pull-notes", Lane::Data),
             Self::Holdings { .. } => ("holdings", Lane::Data),
-            Self::Turn { .. } => ("turn", Lane::Data),
             Self::Status => ("status", Lane::Control),
             Self::Health(_) => ("health", Lane::Control),
             Self::Greet(_) => ("hello", Lane::Control),
@@ -63,6 +60,12 @@ impl Request {
             Self::Witness(_) => ("witness", Lane::Control),
             Self::Dropped => ("dropped", Lane::Control),
             Self::Exact(request) => request.ask.kind(),
+            Self::Retired3(never)
+            | Self::Retired33(never)
+            | Self::Retired34(never)
+            | Self::Retired37(never)
+            | Self::Retired43(never)
+            | Self::Retired47(never) => match *never {},
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A write that the key's first live replica is to mint, and its outcome. Since version 12.
+//! A write that the key's first live replica is to mint, and its outcome.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ pub struct Minted {
     pub expires_ms: Option<u64>,
 }
 
-/// A [`Mint`] in a document bucket, or with a session. Since version 14.
+/// A [`Mint`] in a document bucket, or with a session.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ExtendedMint {
     pub mint: Mint,
@@ -44,7 +44,7 @@ pub struct ExtendedMint {
     pub session: Option<Session>,
 }
 
-/// The heads that the sender of a write has read from other replicas while it probed the minter. Since version 16.
+/// The heads that the sender of a write has read from other replicas while it probed the minter.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ProbedHeads {
     /// The positions of those replicas in the key's replica set.

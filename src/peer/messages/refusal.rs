@@ -63,20 +63,20 @@ pub enum Refusal {
     /// The store failed; for a write it may or may not have been applied.
     #[error("its store failed")]
     StoreFailed,
-    /// The deadline had passed by the receiver's clock. Holds that clock's time, in ms since 1970. Since version 12.
+    /// The deadline had passed by the receiver's clock. Holds that clock's time, in ms since 1970.
     #[error("the deadline had passed by its clock")]
     LateByClock(u64),
-    /// The bucket rejects writes, because it is being dropped or its key groups are being changed. Since version 12.
+    /// The bucket rejects writes, because it is being dropped or its key groups are being changed.
     #[error("the bucket is being changed or dropped")]
     Closed,
-    /// The certificate does not match the request's sender, or that node may not make this request. Since version 12.
+    /// The certificate does not match the request's sender, or that node may not make this request.
     #[error("the certificate of this node does not allow that")]
     Stranger,
     /// The sender's boot differs from the one that the receiver knows, or its disk position has gone back. Exchanging
-    /// greetings shows which of the two happened. Since version 13.
+    /// greetings shows which of the two happened.
     #[error("it knows another start of this node")]
     OtherStart,
-    /// The receiver has stepped aside, so it grants no turn and mints no write. Since version 16.
+    /// The receiver has stepped aside, so it grants no turn and mints no write.
     #[error("it is much slower than the other nodes, and has stepped aside")]
     Sick(super::HealthNotice),
     /// The cluster enforces tokens, and the connection has proved no credentials. Since version 17.

@@ -1,5 +1,4 @@
-//! Peer messages that announce a node's boot, and detect a rolled-back data directory (correctness, section 11). Since
-//! version 13.
+//! Peer messages that announce a node's boot, and detect a rolled-back data directory (correctness, section 11).
 
 use std::collections::{BTreeMap, BTreeSet};
 

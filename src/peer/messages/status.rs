@@ -1,4 +1,4 @@
-//! A node's status report, for display to operators. Since version 12.
+//! A node's status report, for display to operators.
 //!
 //! Fields are tagged with numbers, so that later releases can add more. A receiver skips unknown fields and uses
 //! defaults for missing ones.

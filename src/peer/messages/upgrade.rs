@@ -11,7 +11,7 @@ pub enum UpgradeAsk {
     Tell,
     /// Asks the receiver to mark its data directory, so that releases without this feature level refuse to open it.
     Promise(FeatureLevel),
-    /// Asks a joining node for its supported feature levels and its admin token.
+    /// Asks a founding or joining node for its supported feature levels and its admin token.
     Introduce,
 }
 
@@ -26,7 +26,7 @@ pub struct Abilities {
     pub promised: FeatureLevel,
     /// How long the data directory has been used only by releases that support `level`.
     pub upgraded_ms: u64,
-    /// The node founded the cluster, and no older release ever ran on its data directory.
+    /// Always false. Kept because the fields of a message never change.
     pub is_first: bool,
     /// The token of the node's local administrator.
     pub admin: Option<AdminToken>,

@@ -125,9 +125,6 @@ pub enum ChangeError {
     /// The bucket properties are invalid. The message says why.
     #[error("{0}")]
     Properties(String),
-    /// Some node may run a release that lacks the feature.
-    #[error("the feature level of the cluster is too low")]
-    LevelTooLow,
     /// An invalid update of a token.
     #[error(transparent)]
     Token(#[from] TokenError),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{ChangeError, ClusterState, Features, per_bucket};
-use starling_types::{Bucket, Epoch, UNASKED_SINCE};
+use starling_types::{Bucket, Epoch};
 
 /// Field number: the buckets with the property `declared`.
 pub(super) const DECLARED: u32 = 24;
@@ -37,10 +37,10 @@ impl Features {
         self.used_names.as_deref()
     }
 
-    /// Sets the list of used names. Discards a list that is too long. Does nothing below feature level 4.
+    /// Sets the list of used names. Discards a list that is too long.
     pub fn set_used_names(&mut self, used: Option<UsedNames>) {
         let used = used.filter(|it| self.is_declared_only && it.names.len() <= MOST_USED_NAMES);
-        if used.as_ref() != self.used_names() && self.level() >= UNASKED_SINCE {
+        if used.as_ref() != self.used_names() {
             self.set(USED_NAMES, &used);
             self.used_names = used.map(Arc::new);
         }

@@ -1,6 +1,6 @@
 //! The difference between two cluster states (correctness, section 7, rule 20).
 //!
-//! From feature level 4 on, nodes send and store a delta in place of a whole state. A delta names both states by their
+//! Nodes send and store a delta in place of a whole state. A delta names both states by their
 //! stamps, and its result counts only if it has the right hash. So a delta gives the sender's state, or nothing.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use super::{
     TransitionPhase,
 };
 use crate::ring::Table;
-use starling_types::{DELTAS_SINCE, LayoutVersion};
+use starling_types::LayoutVersion;
 
 /// A list begins with its length, which changes with each new element. So a [`Splice`] always has the first bytes.
 const HEAD_BYTES: usize = 2;
@@ -107,10 +107,7 @@ impl StateDelta {
     pub fn between(base: &StampedState, result: &StampedState) -> Option<Self> {
         let (old, new) = (&*base.state, &*result.state);
         // A delta can't remove a field, so it never leads back to an earlier state.
-        if old.features.level() < DELTAS_SINCE
-            || old.recovery != new.recovery
-            || old.epoch >= new.epoch
-        {
+        if old.recovery != new.recovery || old.epoch >= new.epoch {
             return None;
         }
         let transition = new.transition.as_deref().map(|transition| TransitionDelta {

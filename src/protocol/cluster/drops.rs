@@ -18,7 +18,7 @@ use super::sites::SiteError;
 use super::{BucketProperties, Change, ChangeError, ClusterState, Features};
 use crate::causality::Resolve;
 use crate::exact::MOST_FIRST_REVISION;
-use starling_types::{Bucket, DROPS_SINCE};
+use starling_types::Bucket;
 
 /// Field number: the drops.
 pub(super) const DROPS: u32 = 23;
@@ -182,12 +182,9 @@ impl Features {
 /// The state that begins a drop. The bucket is closed, and only [`confirmed`] opens it again.
 ///
 /// # Errors
-/// [`ChangeError::LevelTooLow`], [`ChangeError::TransitionRunning`], [`ChangeError::Site`] for a shared bucket, and
+///  [`ChangeError::TransitionRunning`], [`ChangeError::Site`] for a shared bucket, and
 /// [`ChangeError::Dropping`] while a drop runs.
 pub fn begun(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, ChangeError> {
-    if state.features.level() < DROPS_SINCE {
-        return Err(ChangeError::LevelTooLow);
-    }
     if state.features.sites().is_shared(bucket) {
         let why = format!(
             "bucket {bucket} is shared with other sites; end that first with `starling bucket set {bucket} --sites none --yes`"
@@ -232,7 +229,7 @@ pub fn confirmed(state: &ClusterState, revision: u64) -> Result<ClusterState, Ch
     next.buckets.remove(bucket);
     next.buckets
         .extend(own_n.map(|n| (bucket.clone(), BucketProperties { n: Some(n), ..<_>::default() })));
-    let ordered = state.features.orders(bucket).map_or(0, |orders| orders.least_revision);
+    let ordered = state.features.orders(bucket).least_revision;
     next.features.reset(bucket);
     next.features.note_use(bucket, false);
     next.features.note_all_asked();
@@ -260,15 +257,11 @@ mod tests {
     use super::*;
     use crate::cluster::features::tests::{formed, written};
     use crate::cluster::groups::{Arrangement, closed, opened, regrouped};
-    use crate::cluster::{raised, with_changes, with_ttl};
-    use starling_types::{FeatureLevel, ReplicationFactor, Separator};
+    use crate::cluster::{with_changes, with_ttl};
+    use starling_types::{ReplicationFactor, Separator};
 
     fn bucket(name: &str) -> Bucket {
         Bucket::new(name).expect("valid")
-    }
-
-    fn ready() -> ClusterState {
-        raised(&formed(), DROPS_SINCE).expect("higher")
     }
 
     fn dropped(state: &ClusterState, name: &str, revision: u64) -> ClusterState {
@@ -288,9 +281,7 @@ mod tests {
     #[test]
     fn only_the_end_of_the_drop_opens_its_bucket() {
         let (b, c) = (bucket("b"), bucket("c"));
-        let old = raised(&formed(), FeatureLevel::new(2)).expect("higher");
-        assert_eq!(begun(&old, &b), Err(ChangeError::LevelTooLow));
-        let state = begun(&closed(&ready(), &b).expect("open"), &b).expect("begins");
+        let state = begun(&closed(&formed(), &b).expect("open"), &b).expect("begins");
         let state: ClusterState = postcard::from_bytes(&written(&state)).expect("decodes");
         assert!(state.features.is_closed(&b) && !state.features.is_closed(&c));
         assert_eq!(opened(&state, &b), Err(ChangeError::Nothing));
@@ -302,7 +293,7 @@ mod tests {
 
     #[test]
     fn a_drop_removes_all_properties_and_moves_the_bucket_back_before_it_opens() {
-        let (b, state) = (bucket("b"), made_exact(&ready(), "b"));
+        let (b, state) = (bucket("b"), made_exact(&formed(), "b"));
         let own = BucketProperties { n: ReplicationFactor::new(1).ok(), ..<_>::default() };
         let change = Change { buckets: [(b.clone(), Some(own))].into(), ..Change::default() };
         let state =
@@ -325,9 +316,9 @@ mod tests {
     #[test]
     fn a_recreated_exact_bucket_continues_above_its_old_revisions() {
         let least = |state: &ClusterState| {
-            made_exact(state, "b").features.orders(&bucket("b")).expect("level 3").least_revision
+            made_exact(state, "b").features.orders(&bucket("b")).least_revision
         };
-        let mut state = dropped(&dropped(&made_exact(&ready(), "b"), "b", 77), "b", 0);
+        let mut state = dropped(&dropped(&made_exact(&formed(), "b"), "b", 77), "b", 0);
         assert_eq!(least(&state), 77);
         for name in 0..MAX_NAMES {
             assert!(state.features.drops().since(0).is_some());

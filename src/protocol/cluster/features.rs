@@ -22,7 +22,7 @@ use crate::changes::FeedId;
 use crate::exact::{ExactGroup, GroupOrders};
 use crate::index::DeclaredIndex;
 use crate::tagged::Tagged;
-use starling_types::{ACCESS_SINCE, Bucket, ERAS_SINCE, FeatureLevel, Limits, Separator, Ttl};
+use starling_types::{Bucket, FeatureLevel, Limits, Release, Separator, Ttl};
 
 /// Field number: the feature level.
 const LEVEL: u32 = 1;
@@ -54,13 +54,17 @@ const DOCUMENTS: u32 = 27;
 /// Field number: the buckets for which a follower has reported a history.
 const HISTORIES: u32 = 60;
 
-/// Tagged fields of the cluster state. At feature level 0 there are none, so the state has the format of release 0.1.0.
+/// From this stored level on, a state says whether a loss was accepted.
+const CONSENTS_STORED_SINCE: FeatureLevel = FeatureLevel::new(3);
+
+/// Tagged fields of the cluster state. A state of release 0.1.0 has none.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "Tagged", into = "Tagged")]
 pub struct Features {
     fields: Tagged,
     /// This field and the following ones are decoded copies of values in `fields`. They are cached because every
     /// request needs them. Clones share them.
+    stored_level: FeatureLevel,
     pub(super) feeds: PerBucket<FeedId>,
     separators: PerBucket<Separator>,
     ttls: PerBucket<Ttl>,
@@ -133,8 +137,8 @@ impl Features {
         self.fields.set(number, value);
     }
 
-    /// Sets or removes a bucket's value in a field. The field is written only on a change, because it must not exist
-    /// below its feature level. Returns whether there was a change.
+    /// Sets or removes a bucket's value in a field. The field is written only on a change, because it may not exist
+    /// at the cluster's feature level. Returns whether there was a change.
     pub(super) fn put<V: Clone + PartialEq + Serialize>(
         &mut self,
         (number, field): (u32, fn(&mut Self) -> &mut PerBucket<V>),
@@ -165,6 +169,7 @@ impl Features {
         }
         self.fields.set_encoded(number, encoded);
         match number {
+            LEVEL => self.stored_level = self.get(number).unwrap_or_default(),
             TOKENS | TENANCIES => self.tokens = Arc::new(Tokens::in_fields(&self.fields)),
             SITES => self.sites = self.get(number).unwrap_or_default(),
             SITE_HISTORY => self.site_history = self.get(number).unwrap_or_default(),
@@ -204,7 +209,28 @@ impl Features {
 
     /// The feature level that all nodes support. Nothing that needs a higher level is stored or sent.
     pub fn level(&self) -> FeatureLevel {
-        self.fields.get(LEVEL).unwrap_or_default()
+        self.stored_level.max(FeatureLevel::OLDEST)
+    }
+
+    /// The level in the state's bytes. Below [`FeatureLevel::OLDEST`], it tells which data the nodes may lack.
+    pub const fn stored_level(&self) -> FeatureLevel {
+        self.stored_level
+    }
+
+    /// Whether the stored level is below [`FeatureLevel::OLDEST`] (correctness, section 23).
+    pub fn is_old(&self) -> bool {
+        self.stored_level < FeatureLevel::OLDEST
+    }
+
+    /// The level that a release has to support to work with this state. The previous release would apply the rules of
+    /// an old state's stored level.
+    pub fn needed_level(&self) -> FeatureLevel {
+        if self.is_old() { Release::THIS.level } else { self.stored_level }
+    }
+
+    pub(super) fn set_level(&mut self, level: FeatureLevel) {
+        self.fields.set(LEVEL, &level);
+        self.stored_level = level;
     }
 
     /// The separator that ends a key group's prefix. `None` if the bucket places each key independently.
@@ -256,21 +282,21 @@ impl Features {
         self.put((DOCUMENTS, |it| &mut it.documents), bucket, is_on.then_some(()));
     }
 
-    /// The operators' decisions about an exact bucket; `None` below feature level 3.
-    pub fn orders(&self, bucket: &Bucket) -> Option<GroupOrders> {
-        (self.level() >= ERAS_SINCE).then(|| self.orders.get(bucket).copied().unwrap_or_default())
+    /// The operators' decisions about an exact bucket.
+    pub fn orders(&self, bucket: &Bucket) -> GroupOrders {
+        self.orders.get(bucket).copied().unwrap_or_default()
     }
 
     /// Edits the operators' decisions about an exact bucket.
     ///
     /// # Errors
-    /// [`ChangeError::LevelTooLow`]. [`ChangeError::Properties`] if the bucket is not exact.
+    /// [`ChangeError::Properties`] if the bucket is not exact.
     pub fn order(
         &mut self,
         bucket: &Bucket,
         change: impl FnOnce(&mut GroupOrders),
     ) -> Result<(), ChangeError> {
-        let mut orders = self.orders(bucket).ok_or(ChangeError::LevelTooLow)?;
+        let mut orders = self.orders(bucket);
         if self.exact(bucket).is_none() {
             return Err(ChangeError::Properties(format!("bucket {bucket} is not exact")));
         }
@@ -279,18 +305,16 @@ impl Features {
         Ok(())
     }
 
-    /// Whether an operator has accepted losing the writes that only dead nodes had. Below feature level 3 the consent
-    /// can't be stored, so declaring a node dead implies acceptance.
+    /// Whether an operator has accepted losing the writes that only dead nodes had. In releases that stored no consent,
+    /// declaring a node dead implied it.
     pub fn is_loss_accepted(&self) -> bool {
-        self.level() < ERAS_SINCE || self.fields.get(LOSS_ACCEPTED).unwrap_or_default()
+        self.fields.get(LOSS_ACCEPTED).unwrap_or(self.stored_level < CONSENTS_STORED_SINCE)
     }
 
     /// Call when nodes are declared dead, to record whether the operator accepts losing their data. The consent covers
     /// all nodes declared dead so far. The next declaration overwrites it.
     pub(super) fn give_up_nodes(&mut self, accepts_loss: bool) {
-        if self.level() >= ERAS_SINCE {
-            self.fields.set(LOSS_ACCEPTED, &accepts_loss);
-        }
+        self.fields.set(LOSS_ACCEPTED, &accepts_loss);
         if accepts_loss {
             // Other sites may still have the lost records.
             self.change_sites(|sites| sites.copy_again(None));
@@ -392,15 +416,11 @@ pub fn with_ttl(
 /// The next state, with `edit` applied to its features.
 ///
 /// # Errors
-/// Any error of `edit`. [`ChangeError::LevelTooLow`] while some node may not support these features.
-/// [`ChangeError::Nothing`] if the edit changes nothing.
+/// Any error of `edit`. [`ChangeError::Nothing`] if the edit changes nothing.
 pub fn edited(
     state: &ClusterState,
     edit: impl FnOnce(&mut Features) -> Result<(), ChangeError>,
 ) -> Result<ClusterState, ChangeError> {
-    if state.features.level() < ACCESS_SINCE {
-        return Err(ChangeError::LevelTooLow);
-    }
     let mut next = state.next();
     edit(&mut next.features)?;
     if next.features == state.features { Err(ChangeError::Nothing) } else { Ok(next) }
@@ -419,7 +439,7 @@ pub fn raised(state: &ClusterState, level: FeatureLevel) -> Result<ClusterState,
         return Err(ChangeError::Nothing);
     }
     let mut next = state.next();
-    next.features.fields.set(LEVEL, &level);
+    next.features.set_level(level);
     Ok(next)
 }
 
@@ -436,7 +456,8 @@ pub(super) mod tests {
         let founder = Founder { id: id.clone(), peer: "a:1".into(), zone, weight };
         let partitions = PartitionCount::new(16).expect("a power of two");
         let terms = FoundingTerms::new(vec![founder], partitions, Default::default());
-        let mut formation = Formation::new(id, DataIncarnation::new(1), terms, None);
+        let mut formation =
+            Formation::new(id, DataIncarnation::new(1), terms, FeatureLevel::OLDEST, None);
         let Next::Promise(cluster) = formation.next() else { panic!("alone") };
         formation.promised(cluster);
         let Next::Formed(state) = formation.next() else { panic!("alone") };
@@ -449,9 +470,9 @@ pub(super) mod tests {
 
     #[test]
     fn the_level_rises_and_never_falls() {
-        let (first, second) = (FeatureLevel::new(1), FeatureLevel::new(2));
+        let (first, second) = (FeatureLevel::OLDEST, Release::THIS.level);
         let state = formed();
-        assert_eq!(state.features.level(), FeatureLevel::default());
+        assert_eq!(state.features.level(), first);
         let up = raised(&state, second).expect("higher");
         assert_eq!((up.features.level(), up.epoch), (second, state.epoch.next()));
         assert_eq!(raised(&up, second), Err(ChangeError::Nothing));
@@ -459,8 +480,20 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn an_old_state_means_the_oldest_level_and_keeps_its_bytes() {
+        let old = ClusterState { features: Features::default(), ..formed() };
+        let read: ClusterState = postcard::from_bytes(&written(&old)).expect("decodes");
+        assert_eq!(read.stamp(), old.stamp());
+        assert_eq!(read.features.level(), FeatureLevel::OLDEST);
+        assert_eq!(read.features.stored_level(), FeatureLevel::default());
+        assert_eq!(read.features.needed_level(), Release::THIS.level);
+        assert!(read.features.is_loss_accepted(), "its release stored no consent");
+        assert_eq!(formed().features.needed_level(), FeatureLevel::OLDEST);
+    }
+
+    #[test]
     fn a_consent_to_a_loss_does_not_cover_nodes_that_are_given_up_later() {
-        let mut features = raised(&formed(), ERAS_SINCE).expect("higher").features;
+        let mut features = formed().features;
         assert!(!features.is_loss_accepted());
         features.give_up_nodes(true);
         assert!(Features::from(Tagged::from(features.clone())).is_loss_accepted());
@@ -470,7 +503,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_buckets_ttl_changes_with_its_other_properties_or_alone() {
-        let state = raised(&formed(), FeatureLevel::new(1)).expect("higher");
+        let state = formed();
         let bucket = Bucket::new("b").expect("valid");
         let change = |own| Change { buckets: [(bucket.clone(), own)].into(), ..Change::default() };
         let ttl = |text: &str| text.parse::<Ttl>().ok();
@@ -494,7 +527,6 @@ pub(super) mod tests {
         for _ in 0..2 {
             let read: ClusterState = postcard::from_bytes(&written(&state)).expect("decodes");
             assert_eq!((read.stamp(), &read), (state.stamp(), &state));
-            state = raised(&state, FeatureLevel::new(1)).unwrap_or(state);
             state.features.fields.set(99, &"of a later release");
         }
     }
@@ -511,7 +543,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_state_that_is_cut_off_is_refused() {
-        let whole = written(&raised(&formed(), FeatureLevel::new(1)).expect("higher"));
+        let whole = written(&formed());
         for length in 0..whole.len() {
             assert!(postcard::from_bytes::<ClusterState>(&whole[..length]).is_err(), "{length}");
         }

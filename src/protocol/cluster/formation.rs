@@ -19,8 +19,8 @@ use super::renewal::{Folders, inherit};
 use super::{ClusterNode, ClusterState, Features, Role};
 use crate::ring::{Member, Table};
 use starling_types::{
-    ClusterId, DataIncarnation, Epoch, LayoutVersion, NodeId, PartitionCount, RecoveryNumber,
-    ReplicationFactor, Weight, Zone,
+    ClusterId, DataIncarnation, Epoch, FeatureLevel, LayoutVersion, NodeId, PartitionCount,
+    RecoveryNumber, ReplicationFactor, Weight, Zone,
 };
 
 /// An entry in the list of founding nodes.
@@ -77,10 +77,11 @@ pub enum FormationError {
     /// The sender is not a listed founder.
     #[error("{0} answers at the address of another node; correct initial_nodes")]
     Stranger(NodeId),
-    /// Two founders have committed to different cluster ids: a data directory was replaced while the cluster formed.
+    /// Two founders have committed to different cluster ids: their releases differ, or a data directory was replaced while
+    /// the cluster formed.
     #[error(
         "{0} has promised another cluster than this node; if this cluster never served, move the \
-         data directories of all founding nodes aside, and start them again"
+         data directories of all founding nodes aside, and start them again, all with the same release"
     )]
     OtherPromise(NodeId),
     /// The cluster exists already, formed with another data directory of this node.
@@ -115,12 +116,13 @@ impl FoundingTerms {
     }
 
     /// Computes the first cluster state, once the ids of all founders' data directories are known. All nodes compute
-    /// the same state. The cluster id is its hash, which covers the replica placement, so nodes whose software places
-    /// replicas differently can't form a cluster.
+    /// the same state. The cluster id is its hash, which covers the replica placement and the feature level. So nodes of
+    /// different releases can't form a cluster.
     fn derive(
         &self,
         incarnations: &BTreeMap<NodeId, DataIncarnation>,
         folders: &Folders,
+        level: FeatureLevel,
     ) -> Option<ClusterState> {
         let listed = |founder: &Founder| {
             Some(ClusterNode {
@@ -153,6 +155,7 @@ impl FoundingTerms {
             features: Features::default(),
         };
         inherit(&mut state, folders);
+        state.features.set_level(level);
         let bytes = postcard::to_vec(&state).expect("plain data always encodes");
         let hash = blake3::hash(&bytes);
         let half = hash.as_bytes()[..16].try_into().expect("a hash has 32 bytes");
@@ -179,6 +182,8 @@ pub struct Formation {
     terms: FoundingTerms,
     /// With `--new-cluster`, the copied data directories that the cluster starts from. Otherwise empty.
     folders: Folders,
+    /// The feature level of this node's release.
+    level: FeatureLevel,
     incarnations: BTreeMap<NodeId, DataIncarnation>,
     /// The state of epoch 1, once all incarnations are known.
     derived: Option<Box<ClusterState>>,
@@ -193,18 +198,19 @@ impl Formation {
         me: NodeId,
         incarnation: DataIncarnation,
         terms: FoundingTerms,
+        level: FeatureLevel,
         promised: Option<ClusterId>,
     ) -> Self {
         let incarnations = [(me.clone(), incarnation)].into();
         let promises = promised.map(|promise| (me.clone(), promise)).into_iter().collect();
         let folders = Folders::new();
-        let derived = terms.derive(&incarnations, &folders).map(Box::new);
-        Self { me, terms, folders, incarnations, derived, promises, formed: None }
+        let derived = terms.derive(&incarnations, &folders, level).map(Box::new);
+        Self { me, terms, folders, level, incarnations, derived, promises, formed: None }
     }
 
     /// Makes the cluster start from copied data directories.
     pub fn with_folders(self, folders: Folders) -> Self {
-        let derived = self.terms.derive(&self.incarnations, &folders).map(Box::new);
+        let derived = self.terms.derive(&self.incarnations, &folders, self.level).map(Box::new);
         Self { folders, derived, ..self }
     }
 
@@ -242,7 +248,8 @@ impl Formation {
         }
         let known = self.incarnations.insert(offer.from.clone(), offer.incarnation);
         if known != Some(offer.incarnation) {
-            self.derived = self.terms.derive(&self.incarnations, &self.folders).map(Box::new);
+            self.derived =
+                self.terms.derive(&self.incarnations, &self.folders, self.level).map(Box::new);
         }
         match offer.promised {
             Some(promise) => self.promises.insert(offer.from.clone(), promise),
@@ -281,7 +288,8 @@ impl Formation {
             next.promises.extend(promised.map(|promise| (from.clone(), promise)));
         }
         if next.incarnations != self.incarnations {
-            next.derived = next.terms.derive(&next.incarnations, &next.folders).map(Box::new);
+            next.derived =
+                next.terms.derive(&next.incarnations, &next.folders, next.level).map(Box::new);
         }
         let derived = next.derived.as_ref().map(|state| state.cluster);
         let mut ids = next.promises.values().chain(&derived);
@@ -378,7 +386,7 @@ mod tests {
 
     fn formation(name: &str, terms: &FoundingTerms, disk: u128) -> Formation {
         let id = NodeId::new(name).expect("valid");
-        Formation::new(id, DataIncarnation::new(disk), terms.clone(), None)
+        Formation::new(id, DataIncarnation::new(disk), terms.clone(), FeatureLevel::OLDEST, None)
     }
 
     fn promise(formation: &mut Formation) -> ClusterId {
@@ -404,7 +412,8 @@ mod tests {
         let promised = Some(promise(&mut a));
         assert_eq!(a.formed(), None);
         let of_b = Offer { promised, is_formed: true, ..b.offer() };
-        let mut a = Formation::new(a.me, DataIncarnation::new(1), terms, promised);
+        let mut a =
+            Formation::new(a.me, DataIncarnation::new(1), terms, FeatureLevel::OLDEST, promised);
         assert_eq!(a.take(&of_b), Ok(()));
         assert_eq!(a.formed(), Some(&of_b.from), "c may still confirm");
         assert_eq!(a.take(&fresh.offer()), Err(FormationError::FormedSince(of_b.from)));
@@ -506,8 +515,13 @@ mod tests {
         b.take(&a.offer()).expect("same terms");
         let promised = promise(&mut a);
         promise(&mut b);
-        let mut again =
-            Formation::new(a.me.clone(), DataIncarnation::new(1), terms, Some(promised));
+        let mut again = Formation::new(
+            a.me.clone(),
+            DataIncarnation::new(1),
+            terms,
+            FeatureLevel::OLDEST,
+            Some(promised),
+        );
         again.take(&b.offer()).expect("same terms");
         assert_eq!(formed(&again), Some(promised));
     }

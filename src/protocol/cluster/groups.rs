@@ -8,9 +8,7 @@ use super::sites::refuse_other_kind;
 use super::{ChangeError, ClusterState};
 use crate::exact::ExactGroup;
 use crate::ring;
-use starling_types::{
-    Bucket, GroupId, KINDS_IN_TRANSITIONS_SINCE, KeyPath, PartitionId, Separator, Token,
-};
+use starling_types::{Bucket, GroupId, KeyPath, PartitionId, Separator, Token};
 
 /// The properties that only an empty bucket can change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,14 +67,12 @@ pub fn partition_of_group(
 /// Checks that no running transition keeps a bucket from being rearranged (correctness, section 10, rule 9).
 ///
 /// # Errors
-/// [`ChangeError::TransitionRunning`] if the transition changes the bucket's `n`, or the feature level is too low.
+/// [`ChangeError::TransitionRunning`] if the transition changes the bucket's `n`.
 pub fn refuse_moving(state: &ClusterState, bucket: &Bucket) -> Result<(), ChangeError> {
-    let has_to_wait = state.features.level() < KINDS_IN_TRANSITIONS_SINCE
-        || state.factor_of(bucket) != state.next_factor_of(bucket);
-    match state.transition.is_some() && has_to_wait {
-        true => Err(ChangeError::TransitionRunning),
-        false => Ok(()),
+    if state.factor_of(bucket) != state.next_factor_of(bucket) {
+        return Err(ChangeError::TransitionRunning);
     }
+    Ok(())
 }
 
 /// The next state, with the bucket closed to writes.
@@ -179,8 +175,8 @@ pub fn regrouped(
 mod tests {
     use super::*;
     use crate::cluster::features::tests::{formed, written};
-    use crate::cluster::raised;
-    use starling_types::{FeatureLevel, Key};
+
+    use starling_types::Key;
 
     #[test]
     fn key_groups_change_only_in_a_closed_bucket() {
@@ -190,7 +186,7 @@ mod tests {
             KeyPath { bucket: bucket.clone(), key }
         };
         let slash = Arrangement { separator: Separator::new("/").ok(), ..Arrangement::default() };
-        let state = raised(&formed(), FeatureLevel::new(1)).expect("higher");
+        let state = formed();
         assert_eq!(regrouped(&state, &bucket, slash.clone()), Err(ChangeError::Nothing));
         let shut = closed(&state, &bucket).expect("it was open");
         assert_eq!(closed(&shut, &bucket), Err(ChangeError::Closed(bucket.clone())));

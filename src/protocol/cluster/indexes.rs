@@ -74,7 +74,6 @@ impl IndexChange {
             };
             let former = state.features.former_index(bucket, name);
             all.push(former.into_iter().chain(old).find(stays).cloned().unwrap_or_else(|| {
-                let definition = definition.at(state.features.level());
                 // Derive the id from the state's hash, not its epoch: epochs can repeat after a forced recovery.
                 let id = IndexId::new(name, &definition, state.stamp().hash);
                 DeclaredIndex { name: name.clone(), id, definition }

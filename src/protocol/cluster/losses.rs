@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::change::{Change, ChangeError};
 use super::state::{ClusterState, Role};
 use crate::ring::Table;
-use starling_types::{LOST_SOURCES_SINCE, NodeId, PartitionId, VnodeId};
+use starling_types::{NodeId, PartitionId, VnodeId};
 
 impl Change {
     /// All nodes whose process will never run again, those lost in a forced recovery included.
@@ -34,8 +34,7 @@ impl Change {
     ) -> Result<ClusterState, ChangeError> {
         let only_dead =
             Self { dead: self.dead.clone(), accept_loss: self.accept_loss, ..Self::default() };
-        if self.dead.is_empty() || *self != only_dead || state.features.level() < LOST_SOURCES_SINCE
-        {
+        if self.dead.is_empty() || *self != only_dead {
             return Err(ChangeError::TransitionRunning);
         }
         let dead = self.dead(state)?;

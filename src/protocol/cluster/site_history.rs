@@ -8,12 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use super::Features;
 use crate::pull::LinkId;
-use starling_types::{Bucket, SITE_HISTORY_SINCE};
+use starling_types::Bucket;
 
 /// Field number: the history.
 pub(super) const SITE_HISTORY: u32 = 45;
 
-/// Empty below feature level 4.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiteHistory {
     /// Rises when the site rejoins the others. Each position that another site gets names its era.
@@ -39,11 +38,10 @@ impl Features {
         &self.site_history
     }
 
-    /// Changes the history. Does nothing below feature level 4.
     pub fn change_site_history(&mut self, change: impl FnOnce(&mut SiteHistory)) {
         let mut history = self.site_history().clone();
         change(&mut history);
-        if history != *self.site_history && self.level() >= SITE_HISTORY_SINCE {
+        if history != *self.site_history {
             self.set(SITE_HISTORY, &history);
             self.site_history = Arc::new(history);
         }
@@ -55,7 +53,7 @@ impl Features {
     }
 }
 
-/// Prefixes a position for another site with this site's era. Era 0 has no prefix, as in release 0.4.0.
+/// Prefixes a position for another site with this site's era. Era 0 has no prefix.
 pub fn position_in_era(era: u64, position: String) -> String {
     if era == 0 { position } else { format!("{era}.{position}") }
 }

@@ -187,7 +187,7 @@ impl Features {
         self.sites == other.sites && self.site_history == other.site_history
     }
 
-    /// Changes the sites. Writes the tagged field only on a change, because it must not exist below feature level 3.
+    /// Changes the sites.
     pub fn change_sites<T>(&mut self, change: impl FnOnce(&mut Sites) -> T) -> T {
         let mut sites = self.sites().clone();
         let result = change(&mut sites);

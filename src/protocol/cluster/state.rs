@@ -211,6 +211,11 @@ impl Transition {
 }
 
 impl ClusterState {
+    /// Whether this is the state in which the cluster has formed.
+    pub const fn is_first(&self) -> bool {
+        self.epoch.get() == 1
+    }
+
     /// The stamp of this document.
     pub fn stamp(&self) -> StateStamp {
         let bytes = postcard::to_vec(self).expect("plain data always encodes");

@@ -15,8 +15,7 @@ use super::{ChangeError, ClusterState};
 use crate::bearer::{AdminToken, BearerToken, TokenHash};
 use crate::tagged::Tagged;
 use starling_types::{
-    ACCESS_SINCE, Bucket, BucketPattern, CallerName, FeatureLevel, Limit, Limits, NodeId,
-    RENEWAL_SINCE, Right, Rights, TokenId,
+    Bucket, BucketPattern, CallerName, Limit, Limits, NodeId, Right, Rights, TokenId,
 };
 
 /// Field number: the tokens.
@@ -66,7 +65,7 @@ pub struct Grant {
     tenancy: Tenancy,
 }
 
-/// The options that isolate a token's holder from other tenants. Since feature level 3.
+/// The options that isolate a token's holder from other tenants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenancy {
     /// All tokens of one name have the same limits.
@@ -384,12 +383,7 @@ impl Tokens {
     /// # Errors
     /// [`TokenError`] if the name or certificate is taken, if there are too many tokens, or if an admin token would
     /// renew an isolated one.
-    pub fn add(
-        &mut self,
-        id: TokenId,
-        mut entry: TokenEntry,
-        level: FeatureLevel,
-    ) -> Result<(), TokenError> {
+    pub fn add(&mut self, id: TokenId, mut entry: TokenEntry) -> Result<(), TokenError> {
         self.inherit(&mut entry)?;
         let now_ms = entry.created_ms;
         let is_in_the_way = |other: &TokenEntry| {
@@ -405,9 +399,9 @@ impl Tokens {
         if self.entries.values().any(|other| is_over(other)) {
             self.change(|entries| entries.retain(|_, other| !is_over(other)));
         }
-        let most = if level >= RENEWAL_SINCE { MAX_OF_ONE_NAME } else { 1 };
         if let Holder::Named(name) = &entry.holder
-            && self.entries.values().filter(|other| other.holder == entry.holder).count() >= most
+            && self.entries.values().filter(|other| other.holder == entry.holder).count()
+                >= MAX_OF_ONE_NAME
         {
             return Err(TokenError::NameTaken(name.clone()));
         }
@@ -498,7 +492,6 @@ impl Features {
         change(&mut tokens)?;
         if tokens != *self.tokens {
             self.set(TOKENS, &tokens);
-            // Write `TENANCIES` only on a change, because that field must not exist below feature level 3.
             if tokens.tenancies() != self.tokens.tenancies() {
                 self.set(TENANCIES, &tokens.tenancies());
             }
@@ -525,15 +518,12 @@ impl ClusterState {
     }
 }
 
-/// Sets these nodes' admin tokens. Does nothing if the feature level is too low for tokens.
+/// Sets these nodes' admin tokens.
 pub fn with_admins(
     mut state: ClusterState,
     admins: &BTreeMap<NodeId, AdminToken>,
     now_ms: u64,
 ) -> ClusterState {
-    if state.features.level() < ACCESS_SINCE {
-        return state;
-    }
     let set = state.features.change_tokens(|tokens| {
         admins.iter().for_each(|(node, token)| tokens.set_admin(node, *token, now_ms));
         Ok::<(), ChangeError>(())
@@ -546,8 +536,8 @@ pub fn with_admins(
 mod tests {
     use super::*;
     use crate::bearer::SECRET_BYTES;
+    use crate::cluster::edited;
     use crate::cluster::features::tests::{formed, written};
-    use crate::cluster::{edited, raised};
 
     fn token(id: u64) -> BearerToken {
         BearerToken::new(TokenId::new(id), [7; SECRET_BYTES])
@@ -575,8 +565,7 @@ mod tests {
         entry: &TokenEntry,
     ) -> Result<ClusterState, ChangeError> {
         edited(state, |features| {
-            let add =
-                |tokens: &mut Tokens| tokens.add(TokenId::new(id), entry.clone(), ACCESS_SINCE);
+            let add = |tokens: &mut Tokens| tokens.add(TokenId::new(id), entry.clone());
             features.change_tokens(add).map_err(ChangeError::from)
         })
     }
@@ -591,7 +580,7 @@ mod tests {
                 certificate: None,
                 ..entry(&format!("t{id}"), Grant::all())
             };
-            tokens.add(TokenId::new(id as u64), entry, ACCESS_SINCE)
+            tokens.add(TokenId::new(id as u64), entry)
         };
         (0..MAX_TOKENS).for_each(|id| add(id, 0).expect("there is space"));
         assert_eq!(add(MAX_TOKENS, 5), Err(TokenError::TooMany));
@@ -599,10 +588,9 @@ mod tests {
     }
 
     #[test]
-    fn a_state_with_tokens_round_trips_and_older_levels_have_none() {
+    fn a_state_with_tokens_round_trips() {
         let ada = entry("ada", of(Right::Read, "logs-*").expect("they fit"));
-        assert_eq!(with(&formed(), 1, &ada), Err(ChangeError::LevelTooLow));
-        let state = raised(&formed(), FeatureLevel::new(1)).expect("higher");
+        let state = formed();
         let next = with(&state, 1, &ada).expect("the name is free");
         let read: ClusterState = postcard::from_bytes(&written(&next)).expect("decodes");
         assert_eq!((read.stamp(), &read), (next.stamp(), &next));
@@ -630,21 +618,14 @@ mod tests {
             TokenEntry { created_ms, expires_ms, ..entry(name, Grant::all()) }
         };
         let mut tokens = Tokens::default();
-        tokens.add(TokenId::new(1), of_a_build("ci", 0), ACCESS_SINCE).expect("free");
-        assert!(
-            tokens.add(TokenId::new(2), of_a_build("ci", 99), ACCESS_SINCE).is_err(),
-            "it is in use"
-        );
-        tokens
-            .add(TokenId::new(2), of_a_build("ci", 100), ACCESS_SINCE)
-            .expect("nobody uses the name");
+        tokens.add(TokenId::new(1), of_a_build("ci", 0)).expect("free");
+        assert!(tokens.add(TokenId::new(2), of_a_build("ci", 99)).is_err(), "it is in use");
+        tokens.add(TokenId::new(2), of_a_build("ci", 100)).expect("nobody uses the name");
         assert!(tokens.get(TokenId::new(1)).is_none());
         let forgotten = 200 + EXPIRED_FOR_MS;
-        tokens
-            .add(TokenId::new(3), of_a_build("other", forgotten - 1), ACCESS_SINCE)
-            .expect("free");
+        tokens.add(TokenId::new(3), of_a_build("other", forgotten - 1)).expect("free");
         assert!(tokens.get(TokenId::new(2)).is_some(), "its holder is told that it has expired");
-        tokens.add(TokenId::new(4), of_a_build("third", forgotten), ACCESS_SINCE).expect("free");
+        tokens.add(TokenId::new(4), of_a_build("third", forgotten)).expect("free");
         assert!(tokens.get(TokenId::new(2)).is_none());
     }
 
@@ -653,7 +634,7 @@ mod tests {
         let until =
             |expires_ms| TokenEntry { expires_ms: Some(expires_ms), ..entry("shop", Grant::all()) };
         let mut tokens = Tokens::default();
-        let mut add = |id, entry| tokens.add(TokenId::new(id), entry, RENEWAL_SINCE);
+        let mut add = |id, entry| tokens.add(TokenId::new(id), entry);
         add(2, until(100)).expect("free");
         add(1, until(900)).expect("it renews the first");
         assert!(matches!(add(3, until(900)), Err(TokenError::NameTaken(_))));
@@ -670,9 +651,9 @@ mod tests {
         stored.grant.tenancy.prefix = Some("ada".into());
         stored.grant.tenancy.is_isolated = true;
         let mut tokens = Tokens::default();
-        tokens.add(TokenId::new(1), stored.clone(), RENEWAL_SINCE).expect("free");
+        tokens.add(TokenId::new(1), stored.clone()).expect("free");
         let renewal = TokenEntry { created_ms: 20, ..entry("ada", reader) };
-        tokens.add(TokenId::new(2), renewal, RENEWAL_SINCE).expect("it renews the first");
+        tokens.add(TokenId::new(2), renewal).expect("it renews the first");
         assert_eq!(tokens.get(TokenId::new(2)).expect("added").grant, stored.grant);
     }
 
@@ -694,9 +675,9 @@ mod tests {
     #[test]
     fn the_last_administrator_is_not_revoked() {
         let mut tokens = Tokens::default();
-        tokens.add(TokenId::new(1), entry("ada", Grant::all()), ACCESS_SINCE).expect("free");
+        tokens.add(TokenId::new(1), entry("ada", Grant::all())).expect("free");
         tokens
-            .add(TokenId::new(2), entry("ci", of(Right::Read, "*").expect("fits")), ACCESS_SINCE)
+            .add(TokenId::new(2), entry("ci", of(Right::Read, "*").expect("fits")))
             .expect("free");
         assert_eq!(tokens.revoke(TokenId::new(1), 9), Err(TokenError::LastAdmin(TokenId::new(1))));
         assert_eq!(tokens.revoke(TokenId::new(3), 9), Err(TokenError::Unknown(TokenId::new(3))));

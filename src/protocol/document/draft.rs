@@ -1,7 +1,7 @@
 //! Makes the next version of a document: joins the record's versions, and applies clients' writes one after the other.
 
 use super::edit::{DocumentEdit, plain_body};
-use super::json::{Fields, JsonRules};
+use super::json::Fields;
 use super::plain::{DocumentSize, parse_document};
 use super::receipts::{DocumentReceipt, DoneIncrement, Sender, path_hash};
 use super::state::{DocumentState, Slot, WriteTime};
@@ -87,27 +87,14 @@ impl DocumentWrite {
         content: &Content,
         lifespan: Lifespan,
     ) -> Result<Self, DocumentError> {
-        Self::parse_by(kind, content, lifespan, JsonRules::Lenient)
-    }
-
-    /// Parses a client's write by the rules of its cluster.
-    ///
-    /// # Errors
-    /// As [`Self::parse`].
-    pub fn parse_by(
-        kind: WriteKind,
-        content: &Content,
-        lifespan: Lifespan,
-        rules: JsonRules,
-    ) -> Result<Self, DocumentError> {
         let change = match (kind, content.value()) {
             (WriteKind::Touch, _) => DocumentChange::Touch,
             (_, None) => DocumentChange::Delete,
             (WriteKind::Whole | WriteKind::Yielding | WriteKind::Rewrite, Some(value)) => {
-                DocumentChange::Put(parse_document(plain_body(value)?, rules)?)
+                DocumentChange::Put(parse_document(plain_body(value)?)?)
             }
             (WriteKind::Edit | WriteKind::Increment, Some(value)) => {
-                DocumentChange::Edit(DocumentEdit::parse_by(plain_body(value)?, rules)?)
+                DocumentChange::Edit(DocumentEdit::parse(plain_body(value)?)?)
             }
         };
         if matches!(&change, DocumentChange::Edit(edit) if !edit.conditions.is_empty()) {
@@ -161,7 +148,7 @@ pub fn check_document(source: &[u8], most_bytes: usize) -> Result<(), DocumentEr
     let (actor, now_ms) = (ActorId::new(u64::MAX), 1 << 41);
     let writer = DocumentWriter { actor, new_slot: u64::MAX, now_ms, ttl: None };
     let mut draft = DocumentDraft::open(&Record::absent(), writer)?;
-    let change = DocumentChange::Put(parse_document(source, JsonRules::Lenient)?);
+    let change = DocumentChange::Put(parse_document(source)?);
     draft.apply(&DocumentWrite {
         change,
         yields: false,

@@ -10,23 +10,15 @@ use serde_json::value::RawValue;
 use super::{DocumentError, DocumentLimit, JsonType, MOST_OBJECTS, MOST_SOURCE_BYTES};
 use crate::index::are_equal_numbers;
 use crate::json_text::{string_bytes, without_byte_order_mark};
-use starling_types::{FeatureLevel, LENIENT_JSON_SINCE};
 
-/// The JSON that a cluster accepts in edits and documents.
+/// The JSON that edits and documents accept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum JsonRules {
-    /// Refuses a byte order mark and half of a surrogate pair, as release 0.4.0 does. Bounds round integers beyond 128 bits.
+    /// Refuses a byte order mark and half of a surrogate pair, for the log entries of release 0.4.0. Bounds round integers beyond 128 bits.
     Strict,
     /// Drops a byte order mark. Half of a surrogate pair stays an escape in a value, and becomes U+FFFD in a name.
     #[default]
     Lenient,
-}
-
-impl JsonRules {
-    /// The rules of a cluster with this feature level.
-    pub fn at(level: FeatureLevel) -> Self {
-        if level >= LENIENT_JSON_SINCE { Self::Lenient } else { Self::Strict }
-    }
 }
 
 /// The fields of an object.

@@ -131,8 +131,8 @@ fn parse_stored(body: &[u8], rules: JsonRules) -> Result<Fields, DocumentError> 
     })
 }
 
-pub(super) fn parse_document(source: &[u8], rules: JsonRules) -> Result<Fields, DocumentError> {
-    json::parse_object(source, &DOCUMENT, rules)
+pub(super) fn parse_document(source: &[u8]) -> Result<Fields, DocumentError> {
+    json::parse_object(source, &DOCUMENT, JsonRules::Lenient)
 }
 
 impl DocumentEdit {

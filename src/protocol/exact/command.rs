@@ -7,15 +7,13 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 use super::era::NewEra;
 use super::indexes::BuildStep;
 use super::rows::Dated;
+use super::rules::Rules;
 use crate::causality::{Context, Dot, Intent, Value};
 use crate::cluster::StateStamp;
 use crate::document::{Counters, DocumentError, FieldNote};
 use crate::index::DeclaredIndex;
 use crate::operation::{Condition, EtagSet, Seen};
-use starling_types::{
-    ACCOUNTS_SINCE, ActorId, CLOCK_VOTES_SINCE, FeatureLevel, GroupId, HlcStamp, IndexName, Key,
-    Lifespan, Ttl,
-};
+use starling_types::{ActorId, FeatureLevel, GroupId, HlcStamp, IndexName, Key, Lifespan, Ttl};
 
 /// The most value bytes that one transaction's reads and edits may load. The values read are also stored in the
 /// transaction's receipt, for retries.
@@ -96,11 +94,17 @@ enum WrittenTerms {
     WithTie(Option<Ttl>, FeatureLevel, Option<ReceiptAccount>, u64),
 }
 
+impl TransactionTerms {
+    pub(super) const fn rules(self) -> Rules {
+        Rules::of(self.level)
+    }
+}
+
 impl From<TransactionTerms> for WrittenTerms {
     fn from(TransactionTerms { ttl, level, account, tie_ms }: TransactionTerms) -> Self {
-        if tie_ms > 0 && level >= CLOCK_VOTES_SINCE {
+        if tie_ms > 0 {
             Self::WithTie(ttl, level, account, tie_ms)
-        } else if level >= ACCOUNTS_SINCE {
+        } else if Rules::of(level).names_level() {
             Self::WithLevel(ttl, level, account)
         } else {
             ttl.map_or(Self::NoTtl, Self::Ttl)
@@ -384,7 +388,7 @@ mod tests {
             let account = Some(ReceiptAccount(7));
             let old = TransactionTerms { ttl, level: FeatureLevel::new(3), account, tie_ms: 0 };
             assert_eq!(postcard::to_vec(&old), postcard::to_vec(&ttl));
-            let new = TransactionTerms { level: ACCOUNTS_SINCE, ..old };
+            let new = TransactionTerms { level: FeatureLevel::new(4), ..old };
             assert_eq!(postcard::from_bytes(&postcard::to_vec(&new).expect("encodes")), Ok(new));
         }
     }

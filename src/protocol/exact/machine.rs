@@ -23,7 +23,7 @@ use super::era::{CLOCK_STEP_MS, ReceiptClock};
 use super::rows::{Dated, DatedRow, RowName, StateHead, StateRow};
 use crate::causality::{Hlc, Value};
 use crate::document::{FieldNote, memory_for_source};
-use starling_types::{ACCOUNTS_SINCE, GroupId, HlcStamp, Key, SUCCESSORS_SINCE};
+use starling_types::{GroupId, HlcStamp, Key};
 
 /// The interval at which an active session's date is refreshed.
 const REDATE_MS: u64 = 3_600_000;
@@ -178,7 +178,7 @@ impl StateMachine {
             .filter(|it| matches!(it.action, KeyAction::Get | KeyAction::Edit { .. }));
         let memory = reads.clone().filter_map(|it| self.value(&it.key)).map(Value::memory_bytes);
         reads.filter_map(|it| self.key(&it.key).bytes).sum::<u64>() > MOST_READ_BYTES
-            || (terms.level >= ACCOUNTS_SINCE && memory.sum::<usize>() > MOST_READ_MEMORY)
+            || (terms.rules().counts_memory() && memory.sum::<usize>() > MOST_READ_MEMORY)
     }
 
     fn value(&self, key: &Key) -> Option<&Value> {
@@ -296,7 +296,7 @@ impl StateMachine {
             return TransactionEnd::TooManyTerms;
         }
         if positions.skipped > 0
-            && terms.level >= SUCCESSORS_SINCE
+            && terms.rules().guards_unique_indexes()
             && let Some(refused) = self.refuse_hidden_terms(&new_values, &written)
         {
             return refused;

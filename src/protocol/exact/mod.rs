@@ -21,6 +21,7 @@ mod machine;
 mod member;
 mod packet;
 mod rows;
+mod rules;
 mod steering;
 mod survey;
 

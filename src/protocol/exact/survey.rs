@@ -86,8 +86,7 @@ pub struct GroupSurvey {
     pub reports: BTreeMap<DiskTag, Option<SeatReport>>,
     /// An operator has accepted losing the writes that exist only on nodes outside `listed`.
     pub is_loss_accepted: bool,
-    /// `None` below feature level 3, where an operator's choice can't be stored.
-    pub orders: Option<GroupOrders>,
+    pub orders: GroupOrders,
 }
 
 impl HeldState {
@@ -207,7 +206,7 @@ impl GroupSurvey {
         let mut rivals: BTreeMap<_, _> = self.differing().collect();
         let is_later = |damaged: &HeldState| whole.is_some_and(|it| damaged.rank() > it.1.rank());
         rivals.extend(self.latest(|it| it == Holding::Damaged).filter(|it| is_later(it.1)));
-        if rivals.is_empty() || self.orders.is_none() {
+        if rivals.is_empty() {
             return Vec::new();
         }
         let offer = |(id, held): (MemberId, &HeldState)| CopyOffer {
@@ -250,7 +249,7 @@ impl GroupSurvey {
         if self.group.founding.is_some() || !self.silent().is_empty() {
             return None;
         }
-        let chosen = self.orders.and_then(|orders| orders.chosen);
+        let chosen = self.orders.chosen;
         let rank = |(id, held): &(MemberId, &HeldState)| {
             let is_chosen = chosen == Some((self.group.generation, id.disk()));
             (is_chosen, held.generation, held.holding != Holding::Damaged, held.last)
@@ -299,7 +298,7 @@ mod tests {
             listed: voters.iter().map(|node| disk(*node)).collect(),
             reports: voters.iter().map(report).collect(),
             is_loss_accepted: false,
-            orders: Some(GroupOrders::default()),
+            orders: GroupOrders::default(),
         }
     }
 
@@ -356,7 +355,7 @@ mod tests {
         let offers: Vec<_> = survey.offers().iter().map(|it| (it.disk, it.is_damaged)).collect();
         assert_eq!(offers, [(disk(1), false), (disk(3), true)]);
         survey.group = survey.group.ended();
-        survey.orders = Some(GroupOrders { chosen: Some((1, disk(3))), least_revision: 0 });
+        survey.orders = GroupOrders { chosen: Some((1, disk(3))), least_revision: 0 };
         assert_eq!(survey.founding(), Some(GroupFounding::FromRemnant(MemberId::new(disk(3), 2))));
     }
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::number::NumberRules;
-use starling_types::{FeatureLevel, IndexName, Key, LONG_INTEGERS_SINCE};
+use starling_types::{IndexName, Key};
 
 /// The maximum number of indexes per bucket.
 pub const MOST_INDEXES: usize = 8;
@@ -128,14 +128,6 @@ impl IndexDefinition {
             return Err(format!("its prefix has at most {MAX_PREFIX_BYTES} bytes; shorten it"));
         }
         Ok(Self { prefix, ..self })
-    }
-
-    /// The definition with the terms that all nodes of this feature level compute.
-    #[must_use]
-    pub fn at(self, level: FeatureLevel) -> Self {
-        let numbers =
-            if level >= LONG_INTEGERS_SINCE { NumberRules::Exact } else { NumberRules::Rounded };
-        Self { numbers, ..self }
     }
 
     /// Whether users would declare both alike. The feature level of the declarations may differ.

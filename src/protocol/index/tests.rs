@@ -6,9 +6,10 @@ use proptest::collection::vec;
 use proptest::prelude::{Just, Strategy, any, prop_assert_eq, prop_oneof, proptest};
 use serde_json::{Value as Json, json};
 
+use super::number::NumberRules;
 use super::*;
 use crate::causality::{Content, Context, New, Record, Text, Value};
-use starling_types::{ActorId, FeatureLevel, HlcStamp, IndexName, KeyRange, Order};
+use starling_types::{ActorId, HlcStamp, IndexName, KeyRange, Order};
 
 fn key(name: impl AsRef<[u8]>) -> Key {
     Key::new(name.as_ref().to_vec()).expect("valid")
@@ -147,10 +148,12 @@ proptest! {
 #[test]
 fn the_bytes_of_a_position_never_change() {
     let fields = value(r#"[true, -1.5, 9007199254740993, "a\u0000"]"#);
-    for (level, number) in
-        [(3, "8001"), (4, "ffff 0000000000000010 39303037313939323534373430393933 01")]
-    {
-        let index = index(&["/0", "/1", "/2", "/3"]).at(FeatureLevel::new(level));
+    for (numbers, number) in [
+        (NumberRules::Rounded, "8001"),
+        (NumberRules::Exact, "ffff 0000000000000010 39303037313939323534373430393933 01"),
+    ] {
+        let mut index = index(&["/0", "/1", "/2", "/3"]);
+        index.numbers = numbers;
         let position = ValueTerms::of(&fields, &[&index]).by_index[0][0].position(&key("k\0"));
         let expected = format!(
             "03 04 4007ffffffffffff 8000 04 c340000000000000 {number} 05 6100ff 0001 00 6b00ff 0001"
@@ -211,7 +214,8 @@ fn a_value_has_terms_only_in_the_indexes_that_cover_its_key() {
 fn a_definition_below_feature_level_4_has_the_bytes_of_release_0_4_0() {
     for is_unique in [false, true] {
         let new = IndexDefinition::new(&["/a"], is_unique).expect("valid");
-        let old = new.clone().at(FeatureLevel::new(3));
+        let mut old = new.clone();
+        old.numbers = NumberRules::Rounded;
         assert_eq!(postcard::to_vec(&old), postcard::to_vec(&(vec![vec!["a"]], is_unique)));
         for definition in [old, new] {
             let written = postcard::to_vec(&definition).expect("encodes");

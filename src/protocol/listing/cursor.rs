@@ -10,14 +10,12 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::causality::TokenKey;
-use starling_types::{
-    Bucket, ClusterId, FeatureLevel, KeyRange, Order, PartitionId, Separator, WITNESSES_SINCE,
-};
+use starling_types::{Bucket, ClusterId, KeyRange, Order, PartitionId, Separator};
 
 /// For how long a cursor can be used, in milliseconds.
 const LIFETIME_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// The version of cursors without a cluster tag. Nodes issue it below feature level 3, and always accept it.
+/// The version of cursors without a cluster tag. Releases up to 0.3.0 have issued it.
 const FIRST_VERSION: u8 = 1;
 
 const VERSION: u8 = 2;
@@ -88,23 +86,15 @@ impl Cursor {
         &self,
         (selection, separator): (&Selection, Option<&Separator>),
         key: &TokenKey,
-        of: (ClusterId, FeatureLevel),
+        cluster: ClusterId,
     ) -> String {
-        self.seal_for(&selection.to_bytes(separator), key, of)
+        self.seal_for(&selection.to_bytes(separator), key, cluster)
     }
 
     /// Encodes and signs the cursor. `subject` is the encoded request for which the cursor is valid. Only the subject
     /// of an index query begins with the byte 0, so a query's cursor can't be mistaken for a listing's.
-    pub fn seal_for(
-        &self,
-        subject: &[u8],
-        key: &TokenKey,
-        (cluster, level): (ClusterId, FeatureLevel),
-    ) -> String {
-        let bytes = match level >= WITNESSES_SINCE {
-            true => postcard::to_vec(&(VERSION, self, tag_of(cluster))),
-            false => postcard::to_vec(&(FIRST_VERSION, self)),
-        };
+    pub fn seal_for(&self, subject: &[u8], key: &TokenKey, cluster: ClusterId) -> String {
+        let bytes = postcard::to_vec(&(VERSION, self, tag_of(cluster)));
         let mut bytes = bytes.expect("plain data always encodes");
         key.for_purpose(PURPOSE).sign(subject, &mut bytes);
         URL_SAFE_NO_PAD.encode(bytes)
@@ -174,7 +164,7 @@ mod tests {
         let key = TokenKey::from_secret(b"secret");
         let bound = Some(Bytes::from_static(b"a/\xff\0"));
         let cursor = Cursor { made_ms: 1_000, partition: PartitionId::new(7), bound };
-        let text = cursor.seal((&selection(), None), &key, (CLUSTER, WITNESSES_SINCE));
+        let text = cursor.seal((&selection(), None), &key, CLUSTER);
         let open = |text: &str, selection: &Selection, now_ms| {
             Cursor::open(text, (selection, None), (&key, CLUSTER), now_ms)
         };
@@ -199,14 +189,11 @@ mod tests {
     }
 
     #[test]
-    fn another_cluster_with_the_same_secret_refuses_a_cursor_and_an_upgrade_keeps_it() {
+    fn another_cluster_with_the_same_secret_refuses_a_cursor() {
         let (key, selection) = (TokenKey::from_secret(b"secret"), selection());
         let cursor = Cursor { made_ms: 0, partition: PartitionId::new(7), bound: None };
-        let open = |level, cluster| {
-            let text = cursor.seal((&selection, None), &key, (CLUSTER, FeatureLevel::new(level)));
-            Cursor::open(&text, (&selection, None), (&key, cluster), 0)
-        };
-        assert_eq!(open(3, ClusterId::new(2)), Err(CursorError::Foreign));
-        assert_eq!(open(2, CLUSTER), Ok(cursor.clone()));
+        let text = cursor.seal((&selection, None), &key, CLUSTER);
+        let opened = Cursor::open(&text, (&selection, None), (&key, ClusterId::new(2)), 0);
+        assert_eq!(opened, Err(CursorError::Foreign));
     }
 }

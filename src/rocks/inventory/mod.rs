@@ -24,11 +24,11 @@ use rustix::process::geteuid;
 use crate::data_folder::{DataFolder, FolderLock};
 use crate::file_names::{CURRENT, Numbered, follows_current};
 use crate::manifest::ManifestContents;
+use crate::marker::SYNC_NOTES_SINCE;
 use crate::open::open_error;
 use crate::set_aside::SetAside;
 use crate::{CheckpointReader, marker, operator_files, parking};
 use starling_storage::{EngineError, KeyRange, OpenError, ScanLimit, Space};
-use starling_types::FILE_NOTICES_SINCE;
 use synced::{SYNCED_FILE, SyncNote};
 pub(crate) use watch::{FileNotices, FileWatch};
 
@@ -176,8 +176,7 @@ impl Inventory {
             return Err(OpenError::Mixed { dir: self.folder.named().into(), file });
         }
         let note = SyncNote::read(dir, &manifest.store_id);
-        self.notes_syncs =
-            manifest.families.values().any(|it| marker::marks(it, FILE_NOTICES_SINCE));
+        self.notes_syncs = manifest.families.values().any(|it| marker::marks(it, SYNC_NOTES_SINCE));
         let may_lack_writes = reached.is_some_and(|reached| note.sequence > reached)
             || (self.notes_syncs && self.lacks(&NeededFile::new(SYNCED_FILE.into(), 0))?);
         for (number, listed) in &manifest.data_files {

@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::database::Database;
 use crate::file_names::{IDENTITY, Numbered};
+use crate::marker::SYNC_NOTES_SINCE;
 use crate::open::{replace_file, sync_dir};
 use crate::{marker, operator_files};
 use starling_storage::frame;
-use starling_types::FILE_NOTICES_SINCE;
 
 pub(crate) const SYNCED_FILE: &str = "SYNCED";
 const FORMAT: u8 = 1;
@@ -65,7 +65,7 @@ pub(crate) fn reset(dir: &Path) -> io::Result<()> {
 
 /// Writes the last note of a store that is flushed, and takes no more writes.
 pub(crate) fn note_closed(database: &Database) -> io::Result<()> {
-    if marker::highest(database) < FILE_NOTICES_SINCE {
+    if marker::highest(database) < SYNC_NOTES_SINCE {
         return Ok(());
     }
     database.db().flush_wal(true).map_err(io::Error::other)?;

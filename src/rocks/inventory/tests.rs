@@ -12,11 +12,11 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::file_names::is_data;
+use crate::marker::SYNC_NOTES_SINCE;
 use crate::tests::copy_of;
 use crate::values::tests::{key, large, records, set};
 use crate::{Recovery, RocksOptions, RocksStore};
 use starling_storage::{Batch, FileCondition, ReadError, Store as _, Syncing};
-use starling_types::{FILE_NOTICES_SINCE, VALUE_FILES_SINCE};
 
 /// More than the 16 that RocksDB checks.
 const DATA_FILES: u64 = 40;
@@ -27,7 +27,7 @@ const RECORDS: usize = DATA_FILES as usize + 2;
 /// Opens a store whose memtables are so large that only the test flushes them.
 async fn open(dir: &Path) -> RocksStore {
     let store = RocksStore::open(dir, &RocksOptions::default()).unwrap();
-    store.require(VALUE_FILES_SINCE).await.unwrap();
+    store.require(Space::Values.since()).await.unwrap();
     store
 }
 
@@ -271,7 +271,7 @@ async fn a_read_of_a_short_data_file_reports_no_damage() {
 async fn a_log_that_lacks_durable_writes_is_named_and_its_intact_part_is_replayed() {
     let dir = tempdir().unwrap();
     let store = filled(dir.path()).await;
-    store.require(FILE_NOTICES_SINCE).await.unwrap();
+    store.require(SYNC_NOTES_SINCE).await.unwrap();
     set(&store, 200, Some("v".into())).await;
     store.sync().await.unwrap();
     let id = fs::read(dir.path().join("IDENTITY")).unwrap();
@@ -301,7 +301,7 @@ async fn a_log_that_lacks_durable_writes_is_named_and_its_intact_part_is_replaye
 async fn a_log_is_doubted_without_the_note_of_its_syncs() {
     let dir = tempdir().unwrap();
     let store = filled(dir.path()).await;
-    store.require(FILE_NOTICES_SINCE).await.unwrap();
+    store.require(SYNC_NOTES_SINCE).await.unwrap();
     let copy = copy_of(dir.path());
     assert!(take(copy.path()).unwrap().missing().is_empty());
     fs::remove_file(copy.path().join(SYNCED_FILE)).unwrap();
@@ -314,7 +314,7 @@ async fn a_log_is_doubted_without_the_note_of_its_syncs() {
 async fn only_the_empty_log_of_a_closed_store_is_not_missed() {
     let dir = tempdir().unwrap();
     let mut store = filled(dir.path()).await;
-    store.require(FILE_NOTICES_SINCE).await.unwrap();
+    store.require(SYNC_NOTES_SINCE).await.unwrap();
     let mut note = Vec::new();
     // The second opening writes nothing.
     for _ in 0..2 {

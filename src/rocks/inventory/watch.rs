@@ -21,13 +21,13 @@ use crate::closing::flush;
 use crate::data_folder::DataFolder;
 use crate::database::Database;
 use crate::file_names::{CURRENT, IDENTITY, Numbered};
+use crate::marker::SYNC_NOTES_SINCE;
 use crate::open::replace_file;
 use crate::stop::Stop;
 use crate::writer::Committer;
 use crate::{marker, operator_files};
 use starling_storage::schema::MetaKey;
 use starling_storage::{Batch, FileCondition, FileNotice, OpenError, Space};
-use starling_types::FILE_NOTICES_SINCE;
 
 const LOOK_EVERY: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 1_000 });
 
@@ -149,7 +149,7 @@ impl FileWatch {
     }
 
     fn note_synced(&self) -> io::Result<()> {
-        if marker::highest(self.database()) < FILE_NOTICES_SINCE {
+        if marker::highest(self.database()) < SYNC_NOTES_SINCE {
             return Ok(());
         }
         let dir = self.folder.held();

@@ -23,7 +23,7 @@ use starling_protocol::causality::{Content, Context, Record, Value};
 use starling_storage::{
     Batch, Cached, Health, KeyRange, ScanLimit, Space, Store, Syncing, outline_of,
 };
-use starling_types::{ActorId, FeatureLevel, HlcStamp, OUTLINES_SINCE, VALUE_FILES_SINCE};
+use starling_types::{ActorId, FeatureLevel, HlcStamp};
 
 pub(crate) const LARGE: usize = 100_000;
 
@@ -44,7 +44,7 @@ fn options() -> RocksOptions {
 
 pub(crate) async fn open(dir: &Path) -> RocksStore {
     let store = RocksStore::open(dir, &options()).expect("a healthy directory");
-    store.require(VALUE_FILES_SINCE).await.expect("healthy");
+    store.require(Space::Values.since()).await.expect("healthy");
     store
 }
 
@@ -114,7 +114,7 @@ async fn large_records_go_to_value_files_from_their_feature_level_on_and_all_rea
     store.require(FeatureLevel::new(3)).await.expect("healthy");
     set(&store, 0, Some(large(0))).await;
     assert!(value_files(dir.path()).is_empty());
-    store.require(VALUE_FILES_SINCE).await.expect("healthy");
+    store.require(Space::Values.since()).await.expect("healthy");
     let all = [large(0), large(1), "small".into(), large(3)];
     for number in 1..4 {
         set(&store, number, Some(all[number as usize].clone())).await;
@@ -148,7 +148,7 @@ async fn json_takes_no_more_space_than_in_a_data_file() {
         |i: u64| format!(r#"{{"id":{i},"name":"user-{}","active":true}},"#, i * 7_919 % 10_007);
     let json = Bytes::from((0..20_000).map(line).collect::<String>());
     let mut sizes = Vec::new();
-    for level in [FeatureLevel::new(3), VALUE_FILES_SINCE] {
+    for level in [FeatureLevel::new(3), Space::Values.since()] {
         let dir = tempfile::tempdir().expect("room");
         let store = RocksStore::open(dir.path(), &options()).expect("a new directory");
         store.require(level).await.expect("healthy");
@@ -509,7 +509,7 @@ async fn a_sweep_commits_nothing_before_the_first_commit_or_after_the_end_of_upk
 }
 
 #[tokio::test]
-async fn outlines_need_no_value_file_from_their_feature_level_on_and_survive_a_sweep() {
+async fn outlines_need_no_value_file_and_survive_a_sweep() {
     let record = |seed| {
         let (mut record, value) =
             (Record::absent(), Value { body: large(seed), ..Value::default() });
@@ -519,8 +519,8 @@ async fn outlines_need_no_value_file_from_their_feature_level_on_and_survive_a_s
     };
     let dir = tempfile::tempdir().expect("room");
     let store = open(dir.path()).await;
-    set(&store, 0, Some(record(0))).await;
-    store.require(OUTLINES_SINCE).await.expect("healthy");
+    // These bytes are no record, so their pointer has no outline, like those of release 0.5.0.
+    set(&store, 0, Some(large(0))).await;
     for number in 1..4 {
         set(&store, number, Some(record(number))).await;
     }
@@ -528,7 +528,7 @@ async fn outlines_need_no_value_file_from_their_feature_level_on_and_survive_a_s
         set(&store, number, None).await;
     }
     space_returns(dir.path(), 2).await;
-    let expected = vec![(key(0), record(0)), (key(1), outline_of(&record(1)).expect("a record"))];
+    let expected = vec![(key(0), large(0)), (key(1), outline_of(&record(1)).expect("a record"))];
     let page = store.scan(Space::Outlines, KeyRange::all(), ALL).await.expect("readable");
     assert_eq!(page.entries, expected);
     assert_eq!(store.get(Space::Records, key(1)).await, Ok(Some(record(1))));

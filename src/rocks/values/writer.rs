@@ -14,13 +14,11 @@ use super::append::Lane;
 use super::pointer::{Packed, Pointer};
 use super::{Pin, Replaced};
 use crate::database::Database;
-use crate::marker;
 use crate::monitor::Monitor;
 use crate::queue::{Queue, Waiting};
 use starling_storage::{
     Batch, BatchEntry, CommitError, EngineError, NotAppliedCause, SlowBatches, Space,
 };
-use starling_types::OUTLINES_SINCE;
 
 /// A record of at least this size goes to a value file.
 pub(crate) const LARGE_BYTES: usize = 64 << 10;
@@ -119,11 +117,7 @@ impl Writing {
         zstd: &mut CCtx<'_>,
     ) -> Result<(Vec<Pointer>, Pin), CommitError> {
         let changes = group.iter().flat_map(|waiting| waiting.batch.changes());
-        let has_outlines = marker::highest(&self.database) >= OUTLINES_SINCE;
-        let pack = |(_, record)| {
-            let packed = Packed::new(record, zstd);
-            if has_outlines { packed.with_outline(record) } else { packed }
-        };
+        let pack = |(_, record)| Packed::new(record, zstd).with_outline(record);
         let records: Vec<Packed> = changes.filter_map(large).map(pack).collect();
         if records.is_empty() {
             return Ok(Default::default());

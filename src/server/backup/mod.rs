@@ -8,4 +8,4 @@ pub mod merged;
 
 pub(super) use checkpoints::NodeCheckpoints;
 pub use starling_protocol::view::ReadPolicy;
-pub use starling_rocks::{ScratchMap, is_value_file};
+pub use starling_rocks::ScratchMap;

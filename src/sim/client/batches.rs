@@ -60,7 +60,6 @@ impl Client {
         let begun_ms = self.world.machines[step.node].time_ms();
         let answer = self.send(step, first, move |node| {
             Box::pin(async move {
-                let knows_names = node.cluster().is_ok_and(|cluster| cluster.feature_level > 0);
                 let (read, wrote) = match is_one_request {
                     true => tokio::join!(node.get_all(gets), node.write_all(writes)),
                     false => tokio::join!(
@@ -68,13 +67,11 @@ impl Client {
                         join_all(writes.into_iter().map(|write| node.write(write))),
                     ),
                 };
-                ClientAnswer::Done { read, wrote, knows_names }
+                ClientAnswer::Done { read, wrote }
             })
         });
         let unknown = match answer.await {
-            Ok(ClientAnswer::Done { read, wrote, knows_names }) => {
-                self.take_parts(parts, read, (wrote, knows_names), begun_ms)
-            }
+            Ok(ClientAnswer::Done { read, wrote }) => self.take_parts(parts, read, wrote, begun_ms),
             Ok(_) => unreachable!("expected a batch response"),
             Err(NoAnswer::Refused) => return,
             Err(NoAnswer::Lost) => {
@@ -93,7 +90,7 @@ impl Client {
         &mut self,
         parts: Vec<Part>,
         read: Vec<Result<GetAnswer, OperationError>>,
-        (wrote, knows_names): (Vec<Result<WriteAnswer, OperationError>>, bool),
+        wrote: Vec<Result<WriteAnswer, OperationError>>,
         begun_ms: u64,
     ) -> Vec<(Step, Sending)> {
         let (mut read, mut wrote) = (read.into_iter(), wrote.into_iter());
@@ -106,7 +103,7 @@ impl Client {
                 },
                 Some(sending) => {
                     let answer = wrote.next().expect("one result per operation");
-                    let (outcome, again) = self.take_answer(&step, sending, answer, knows_names);
+                    let (outcome, again) = self.take_answer(&step, sending, answer);
                     unknown.extend(again.map(|again| (step.clone(), again)));
                     outcome
                 }

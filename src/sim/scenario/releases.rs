@@ -1,4 +1,4 @@
-//! Scenarios that add a rolling upgrade from release 0.1.0. Some nodes may never be upgraded.
+//! Scenarios that add a rolling upgrade from the previous release. Some nodes may never be upgraded.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -21,10 +21,6 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
     let end_ms = SAFETY_PHASE.as_millis() as u64;
     let are_all_upgraded = random.random_bool(0.8);
     for node in 0..scenario.nodes {
-        // Some founders run the current release from the start.
-        if random.random_bool(0.2) {
-            continue;
-        }
         if !are_all_upgraded && random.random_bool(0.5) {
             scenario.upgraded_at_ms[node] = u64::MAX;
             continue;

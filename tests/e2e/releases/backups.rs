@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use serde_json::Value;
-use starling_types::Release;
 
 use super::contents::{
     assert_documents_and_indexes, assert_level_4, assert_level_5, assert_siblings_and_properties,
@@ -21,8 +20,8 @@ pub struct Restorer {
 }
 
 impl Restorer {
-    pub async fn start(release: Release) -> Self {
-        let fixture = Fixture::of(release);
+    pub async fn start(release: &str) -> Self {
+        let fixture = Fixture::named(release);
         let mut cluster = Cluster::planned(1, "");
         let clock = fixture.clock(&cluster);
         launch(&mut cluster, &[0], &clock).await;
@@ -43,31 +42,31 @@ impl Restorer {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_the_third_release_is_restored_whole() {
-    restore(Release::THIRD).await;
+    restore("0.3.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_the_fourth_release_is_restored_whole() {
-    assert_documents_and_indexes(&restore(Release::FOURTH).await).await;
+    assert_documents_and_indexes(&restore("0.4.0").await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_the_fifth_release_is_restored_whole() {
-    let cluster = restore(Release::FIFTH).await;
+    let cluster = restore("0.5.0").await;
     assert_documents_and_indexes(&cluster).await;
     assert_level_4(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_the_sixth_release_is_restored_whole() {
-    let cluster = restore(Release::SIXTH).await;
+    let cluster = restore("0.6.0").await;
     assert_documents_and_indexes(&cluster).await;
     assert_level_4(&cluster).await;
     assert_level_5(&cluster).await;
 }
 
 /// Restores a release's backup into a new cluster, and checks the buckets that all these backups have.
-async fn restore(release: Release) -> Cluster {
+async fn restore(release: &str) -> Cluster {
     let restorer = Restorer::start(release).await;
     restorer.backup("verify", &[]);
     restorer.backup("restore", &[]);

@@ -28,7 +28,6 @@ const PATIENCE: Duration = Duration::from_secs(60);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_of_the_first_release_opens_whole() {
     let mut cluster = Cluster::planned(1, "");
-    cluster.is_old = true;
     copy(&Path::new(FIXTURES).join("0.1.0/data"), &cluster.nodes[0].data_dir());
     cluster.launch(0);
     cluster.wait_ready().await;
@@ -151,35 +150,40 @@ async fn assert_changes_continue(cluster: &Cluster, fixture: &Fixture, bucket: &
     assert!(changes.contains(&("gone".into(), true)), "{changes:?}");
 }
 
-/// Raises the feature level from that of the fixture to that of this release.
-async fn finish_upgrade(cluster: &Cluster, from: Release) {
+/// Waits for the feature level of this release. Only a cluster of 0.6.0 has a way back, and so needs a command.
+async fn finish_upgrade(cluster: &Cluster, from: &str) {
     let level =
         || async { get(cluster, "cluster").await.expect(200).json()["feature_level"].clone() };
-    assert_eq!(level().await, from.level.get());
-    let node = cluster.http(0).to_string();
-    let finished = run(&["cluster", "upgrade", "--finish", "--node", &node]).await;
-    assert!(finished.status.success(), "{finished:?}");
-    assert_eq!(level().await, Release::THIS.level.get());
+    if from == Release::PREVIOUS.version {
+        assert_eq!(level().await, Release::PREVIOUS.level.get());
+        let node = cluster.http(0).to_string();
+        let finished = run(&["cluster", "upgrade", "--finish", "--node", &node]).await;
+        assert!(finished.status.success(), "{finished:?}");
+    }
+    eventually("the level rises", PATIENCE, || async {
+        level().await == Release::THIS.level.get()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_the_second_release_opens_whole() {
-    let fixture = Fixture::of(Release::SECOND);
+    let fixture = Fixture::named("0.2.0");
     let cluster = open(&fixture).await;
     assert_ordinary_buckets(&cluster, &fixture).await;
-    finish_upgrade(&cluster, Release::SECOND).await;
+    finish_upgrade(&cluster, "0.2.0").await;
     assert_values(&cluster, "log").await;
     assert_siblings_and_properties(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_the_third_release_opens_whole() {
-    open_with_exact_buckets(Release::THIRD).await;
+    open_with_exact_buckets("0.3.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_the_fourth_release_opens_whole() {
-    let cluster = open_with_documents(Release::FOURTH).await;
+    let cluster = open_with_documents("0.4.0").await;
     // An old index keeps its rows, also if it is declared again, and says that it rounds.
     let again = json!({"indexes": {"by-number": {"fields": ["/number"]}}});
     cluster.ask(0, Request::json("PATCH", "/v1/buckets/indexed", &again)).await.expect(200);
@@ -190,12 +194,12 @@ async fn a_cluster_of_the_fourth_release_opens_whole() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_the_fifth_release_opens_whole() {
-    open_with_value_files(Release::FIFTH).await;
+    open_with_value_files("0.5.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_the_sixth_release_opens_whole() {
-    let cluster = open_with_value_files(Release::SIXTH).await;
+    let cluster = open_with_value_files("0.6.0").await;
     assert_level_5(&cluster).await;
     let retry = |path: &str, edit: &str| {
         Request::new("POST", format!("/v1/kv/{path}")).body(edit).header("Idempotency-Key", "once")
@@ -208,7 +212,7 @@ async fn a_cluster_of_the_sixth_release_opens_whole() {
 }
 
 /// Opens and upgrades the cluster of a release that has value files and saved hash trees.
-async fn open_with_value_files(release: Release) -> Cluster {
+async fn open_with_value_files(release: &str) -> Cluster {
     let cluster = open_with_documents(release).await;
     assert_level_4(&cluster).await;
     assert_large_text(&cluster, "log").await;
@@ -233,7 +237,7 @@ async fn open_with_value_files(release: Release) -> Cluster {
 /// No response shows these formats, so the tests above would also pass on a fixture without them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_fixture_of_the_fifth_release_has_the_formats_of_its_level() {
-    let fixture = Fixture::of(Release::FIFTH);
+    let fixture = Fixture::named("0.5.0");
     let mut formats = Vec::new();
     for node in ["node-1", "node-2", "node-3"] {
         let folder = tempfile::tempdir().expect("a folder");
@@ -260,7 +264,7 @@ async fn the_fixture_of_the_fifth_release_has_the_formats_of_its_level() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_fixture_of_the_sixth_release_has_the_formats_of_its_level() {
     let folder = tempfile::tempdir().expect("a folder");
-    copy(&Fixture::of(Release::SIXTH).folder.join("node-1"), folder.path());
+    copy(&Fixture::named("0.6.0").folder.join("node-1"), folder.path());
     assert!(folder.path().join("SYNCED").exists());
     let store = RocksStore::open(folder.path(), &RocksOptions::default()).expect("it opens");
     let limit = ScanLimit { entries: 1_000, bytes: 1 << 20 };
@@ -284,10 +288,10 @@ async fn the_fixture_of_the_sixth_release_has_the_formats_of_its_level() {
 }
 
 /// Opens and upgrades the cluster of a release that has documents and indexes.
-async fn open_with_documents(release: Release) -> Cluster {
+async fn open_with_documents(release: &str) -> Cluster {
     let cluster = open_with_exact_buckets(release).await;
     assert_documents_and_indexes(&cluster).await;
-    let cursor = Fixture::of(release).text("/query_cursor").to_owned();
+    let cursor = Fixture::named(release).text("/query_cursor").to_owned();
     assert_eq!(
         found(&cluster, &format!("indexed/by-number?cursor={cursor}")).await,
         ["large", "long"]
@@ -302,8 +306,8 @@ async fn open_with_documents(release: Release) -> Cluster {
 }
 
 /// Opens and upgrades the cluster of a release that has exact buckets and changes.
-async fn open_with_exact_buckets(release: Release) -> Cluster {
-    let fixture = Fixture::of(release);
+async fn open_with_exact_buckets(release: &str) -> Cluster {
+    let fixture = Fixture::named(release);
     let cluster = open(&fixture).await;
     assert_ordinary_buckets(&cluster, &fixture).await;
     for is_finished in [false, true] {
@@ -326,7 +330,7 @@ async fn open_with_exact_buckets(release: Release) -> Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_finish_that_a_crash_interrupted_is_reported_and_then_completed() {
-    let fixture = Fixture::of(Release::THIRD);
+    let fixture = Fixture::named("0.6.0");
     let mut cluster = fixture.cluster().await;
     // Do only the first step of raising the feature level, as if the node had crashed before the second.
     let store = RocksStore::open(&cluster.nodes[0].data_dir(), &RocksOptions::default());

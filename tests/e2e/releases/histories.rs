@@ -1,7 +1,6 @@
 //! Histories of earlier releases are read, verified and restored. `write_history` of the fixture's script wrote them.
 
 use serde_json::{Value, json};
-use starling_types::Release;
 
 use super::backups::Restorer;
 use super::contents::{assert_original_date, assert_values, get};
@@ -33,17 +32,17 @@ async fn assert_numbers(cluster: &Cluster, expected: &Value) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_history_of_the_fifth_release_is_listed_verified_and_read() {
     let buckets = json!(["exact", "news", "past-documents", "past-exact", "past-ordinary"]);
-    list_verify_and_read(Release::FIFTH, &buckets).await;
+    list_verify_and_read("0.5.0", &buckets).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_history_of_the_sixth_release_is_listed_verified_and_read() {
     let buckets =
         json!(["exact", "news", "packed", "past-documents", "past-exact", "past-ordinary"]);
-    list_verify_and_read(Release::SIXTH, &buckets).await;
+    list_verify_and_read("0.6.0", &buckets).await;
 }
 
-async fn list_verify_and_read(release: Release, buckets: &Value) {
+async fn list_verify_and_read(release: &str, buckets: &Value) {
     let restorer = Restorer::start(release).await;
     for action in ["list", "verify"] {
         let listed = column(&restorer.backup(action, &[])["histories"], "/bucket");
@@ -59,15 +58,15 @@ async fn list_verify_and_read(release: Release, buckets: &Value) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_history_of_the_fifth_release_is_restored_at_a_moment() {
-    restore_the_moment(Release::FIFTH).await;
+    restore_the_moment("0.5.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_history_of_the_sixth_release_is_restored_at_a_moment() {
-    restore_the_moment(Release::SIXTH).await;
+    restore_the_moment("0.6.0").await;
 }
 
-async fn restore_the_moment(release: Release) {
+async fn restore_the_moment(release: &str) {
     let restorer = Restorer::start(release).await;
     restorer.backup("restore", &["--at", restorer.fixture.text("/moment")]);
     let cluster = &restorer.cluster;
@@ -88,15 +87,15 @@ async fn restore_the_moment(release: Release) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_history_of_the_fifth_release_is_restored_at_its_end() {
-    restore_the_end(Release::FIFTH).await;
+    restore_the_end("0.5.0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_history_of_the_sixth_release_is_restored_at_its_end() {
-    restore_the_end(Release::SIXTH).await;
+    restore_the_end("0.6.0").await;
 }
 
-async fn restore_the_end(release: Release) {
+async fn restore_the_end(release: &str) {
     let restorer = Restorer::start(release).await;
     for bucket in CHANGED {
         restorer.backup("restore", &["--at", "latest", "--bucket", bucket]);
@@ -106,7 +105,7 @@ async fn restore_the_end(release: Release) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pack_of_the_sixth_release_is_restored_inside_and_at_its_end() {
-    let restorer = Restorer::start(Release::SIXTH).await;
+    let restorer = Restorer::start("0.6.0").await;
     for (time, value) in [(restorer.fixture.text("/packed_moment"), "early"), ("latest", "late")] {
         restorer.backup("restore", &["--at", time, "--bucket", "packed", "--as", value]);
         let restored = get(&restorer.cluster, &format!("kv/{value}/key")).await;

@@ -37,6 +37,9 @@ impl Reopened {
             assert_values(&cluster, bucket).await;
             cluster.ask(0, Request::put(format!("/v1/kv/{bucket}/new"), "new")).await.expect(204);
         }
+        // A directory below feature level 5 has no `SYNCED`, and that is no lost file.
+        let alarm = r#"starling_alarms_total{kind="missing-file"}"#;
+        assert_eq!(cluster.metric(0, alarm).await, 0.0);
         Self { fixture, cluster }
     }
 
@@ -120,6 +123,20 @@ async fn a_node_that_missed_the_last_raise_catches_up() {
     let mut reopened = Reopened::open("missed-raise").await;
     assert_eq!(reopened.view().await["feature_level"], 5);
     reopened.complete().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_missed_the_last_raise_keeps_its_way_back_if_all_start_at_once() {
+    let fixture = Fixture::named("interrupted/missed-raise");
+    let mut cluster = fixture.cluster().await;
+    let clock = fixture.clock(&cluster);
+    launch(&mut cluster, &[THIRD, 0, 1], &clock).await;
+    let view = || async { get(&cluster, "cluster").await.expect(200).json() };
+    eventually("the upgrade waits for its hold", PATIENCE, || async {
+        view().await["upgrade"]["hold_seconds"].is_u64()
+    })
+    .await;
+    assert_eq!(view().await["feature_level"], 5);
 }
 
 /// Starts a site, and checks that it serves its own writes.

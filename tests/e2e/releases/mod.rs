@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use serde_json::Value;
-use starling_types::Release;
 
 use crate::cluster::Cluster;
 use crate::ports::Port;
@@ -36,10 +35,6 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn of(release: Release) -> Self {
-        Self::named(release.version)
-    }
-
     fn named(name: &str) -> Self {
         let folder = Path::new(FIXTURES).join(name);
         let given = fs::read(folder.join("given.json")).expect("it is there");
@@ -69,7 +64,6 @@ impl Fixture {
         let ports: Vec<u16> =
             serde_json::from_value(self.given["peer_ports"].clone()).expect("ports");
         let mut cluster = Cluster::planned(ports.len(), "");
-        cluster.is_old = true;
         for (node, port) in cluster.nodes.iter_mut().zip(ports) {
             node.peer = Port::numbered(port).await;
             copy(&self.folder.join(&node.id), &node.data_dir());

@@ -1,7 +1,6 @@
 //! Wrong addresses, forbidden joins, and tokens.
 
 use std::fs;
-use std::path::Path;
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -12,26 +11,16 @@ use super::{
 use crate::cluster::Cluster;
 use crate::http::Request;
 use crate::process::eventually;
-use crate::releases::{FIXTURES, copy};
 use crate::secured::Secured;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wrong_names_and_addresses_and_unfinished_upgrades_are_refused() {
-    let mut old = Cluster::planned(1, "");
-    old.is_old = true;
-    copy(&Path::new(FIXTURES).join("0.1.0/data"), &old.nodes[0].data_dir());
-    old.launch(0);
-    let (site, ()) = tokio::join!(Cluster::start(1), old.wait_ready());
+async fn wrong_names_and_addresses_are_refused() {
+    let (site, mut gone) = tokio::join!(Cluster::start(1), Cluster::start(1));
     let itself = put_site(OTHER, &site.http_all());
     ask_site(&site, itself).await.expect_problem(409, "site-conflict");
-    for (one, other) in [(&site, &old), (&old, &site)] {
-        one.ask(0, put_site(OTHER, &other.http_all()))
-            .await
-            .expect_problem(409, "upgrade-unfinished");
-    }
-    old.kill9_all();
-    site.ask(0, put_site(OTHER, &old.http_all())).await.expect_problem(503, "site-unreachable");
-    site.ask(0, put_site("/v1/sites/-", &old.http_all()))
+    gone.kill9_all();
+    site.ask(0, put_site(OTHER, &gone.http_all())).await.expect_problem(503, "site-unreachable");
+    site.ask(0, put_site("/v1/sites/-", &gone.http_all()))
         .await
         .expect_problem(400, "invalid-parameter");
     for unknown in [

@@ -323,7 +323,6 @@ impl From<ListError> for Failure {
             ListError::Operation(error) => return error.into(),
             ListError::Cursor(_) => Code::InvalidCursor,
             ListError::Unsorted => Code::InvalidParameter,
-            ListError::OldNodes => Code::UpgradeUnfinished,
         };
         Self::new(code, error.to_string())
     }
@@ -352,7 +351,7 @@ impl From<TopologyError> for Failure {
         let code = match error {
             TopologyError::NotServing(error) => return error.into(),
             TopologyError::Running(_) => Code::TransitionRunning,
-            TopologyError::Unfinished(_) | TopologyError::LevelTooLow(_) => Code::UpgradeUnfinished,
+            TopologyError::Unfinished(_) | TopologyError::OldSite(_) => Code::UpgradeUnfinished,
             TopologyError::NotEmpty(_) => Code::BucketNotEmpty,
             TopologyError::Invitation(InvitationError::Used) => Code::InvitationUsed,
             TopologyError::Invitation(InvitationError::Expired) => Code::InvitationExpired,
@@ -404,7 +403,6 @@ fn code_of(error: &OperationError) -> Code {
             | DocumentError::WrongType { .. }
             | DocumentError::Overflow(_),
         ) => Code::WrongType,
-        OperationError::LevelTooLow(_) => Code::UpgradeUnfinished,
         OperationError::Undeclared(_) => Code::BucketUndeclared,
         OperationError::Exact(ExactFailure::NotExact(_)) => Code::NotExact,
         OperationError::Exact(ExactFailure::NotUnique(_)) => Code::NotUnique,

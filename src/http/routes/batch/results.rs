@@ -78,7 +78,6 @@ impl<'a> Results<'a> {
             OperationOutcome::Read(got) => self.add_read(operation, &expected, got),
         });
         if let Err(failure) = added {
-            let failure = self.app.explain_set_up(self.call, failure);
             if failure.code() == Code::Internal {
                 let detail = failure.detail();
                 tracing::error!(request_id = %self.call.request_id, detail, "internal error");

@@ -89,7 +89,6 @@ impl From<FollowError> for Failure {
             FollowError::Operation(error) => return error.into(),
             FollowError::Position(_) => Code::InvalidPosition,
             FollowError::Off(_) => Code::ChangesOff,
-            FollowError::LevelTooLow => Code::UpgradeUnfinished,
             FollowError::NoMajority => Code::Unavailable,
         };
         Self::new(code, error.to_string())

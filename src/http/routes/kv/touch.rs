@@ -147,12 +147,7 @@ async fn touch_at_minter(
     write.mutation.seen = Seen::OwnRead;
     let begun = BegunWrite::new(app, call, &write);
     let wrote = app.service.write(write).await;
-    if let Err(
-        OperationError::PreconditionFailed { .. }
-        | OperationError::Level(_)
-        | OperationError::LevelTooLow(_),
-    ) = wrote
-    {
+    if let Err(OperationError::PreconditionFailed { .. } | OperationError::Level(_)) = wrote {
         begun.withdraw();
         return Ok(None);
     }

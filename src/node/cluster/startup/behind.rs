@@ -35,7 +35,7 @@ use starling_peer::messages::{Answer, PurgeNumbers, Refusal, Reply, Request, Vno
 use starling_protocol::cluster::{ChangeError, Standing};
 use starling_storage::schema::{hints_for_vnode, parse_hint_key};
 use starling_storage::{Batch, CommitError, KeyRange, ReadError, Space, Store, Syncing};
-use starling_types::{LARGE_NODES_SINCE, NodeId, PurgeNumber, VnodeId};
+use starling_types::{NodeId, PurgeNumber, VnodeId};
 
 /// How long a peer has to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -100,12 +100,9 @@ impl Restoration {
         let is_behind = self.greetings.past.behind().is_some();
         let numbers = vnodes.known().into_iter().map(numbers).collect();
         let purges = Box::new(PurgeNumbers { stamp, is_behind, vnodes: numbers });
-        if self.parts.layout.level() < LARGE_NODES_SINCE {
-            return Ok(Answer::PurgeNumbers(purges));
-        }
         let incomplete = BTreeSet::from_iter(vnodes.incomplete());
         let details = VnodeDetails { deletions: vnodes.deletions(), incomplete };
-        Ok(Answer::PurgesAndDetails(purges, Box::new(details)))
+        Ok(Answer::PurgeNumbers(purges, Box::new(details)))
     }
 
     /// Drops this node's unsafe data (see `sort`) if an up-to-date majority responds. Returns false if the caller must
@@ -149,11 +146,7 @@ impl Restoration {
         }
         let mut by_node = BTreeMap::new();
         for (peer, answer) in join_all(asked).await {
-            let (purges, details) = match answer {
-                Ok(Answer::PurgeNumbers(purges)) => (purges, Box::default()),
-                Ok(Answer::PurgesAndDetails(purges, details)) => (purges, details),
-                _ => continue,
-            };
+            let Ok(Answer::PurgeNumbers(purges, details)) = answer else { continue };
             match layout.stamp.standing_of(&purges.stamp) {
                 Standing::Same => drop(by_node.insert(peer.id.clone(), (*purges, *details))),
                 Standing::Ahead => {
@@ -184,9 +177,7 @@ impl Restoration {
         if runtime.instruments.has(PlantedBug::BehindOnlyMerged) {
             outdated = <_>::default();
         }
-        if self.parts.layout.level() >= LARGE_NODES_SINCE {
-            disk.directory().note_restored().await?;
-        }
+        disk.directory().note_restored().await?;
         if !outdated.hints.is_empty() {
             self.report_lost_hints().await?;
         }
@@ -208,7 +199,7 @@ impl Restoration {
         let former = former_of_this(layout).into_iter().map(|(vnode, _)| vnode);
         let mut dropped: BTreeSet<VnodeId> = former.filter(|vnode| !held.contains(vnode)).collect();
         dropped.extend(&outdated.vnodes);
-        replica.feeds.renew(&mut batch, layout, &Vec::from_iter(outdated.vnodes));
+        replica.feeds.renew(&mut batch, &Vec::from_iter(outdated.vnodes));
         dropped.iter().for_each(|vnode| disposal.add_drop(&mut batch, *vnode));
         disposal.commit_drops(batch, &dropped, Syncing::Always).await?;
         replica.hints.count_all().await.map_err(RolesError::from)?;
@@ -237,7 +228,7 @@ impl Restoration {
         tracing::error!(
             "this older copy is the only replica of some keys. In buckets with `n` = 1, keys may be missing or outdated, and deleted keys may be back. Restore those buckets from a backup, and run `starling cluster acknowledge`"
         );
-        self.parts.disk.lasting_alarm("sole-copy-restored", self.parts.layout.level()).await
+        self.parts.disk.lasting_alarm("sole-copy-restored").await
     }
 
     /// Raises the alarm for vnodes that keep their records, although those may have been purged under another `n`.
@@ -245,7 +236,7 @@ impl Restoration {
         tracing::error!(
             "this older copy keeps some of its keys, because their other replicas are incomplete or restored too. Keys that were deleted after the copy was made may be back. Look for such keys, delete them again, and run `starling cluster acknowledge`"
         );
-        self.parts.disk.lasting_alarm("lost-deletions", self.parts.layout.level()).await
+        self.parts.disk.lasting_alarm("lost-deletions").await
     }
 
     /// Raises the alarm for dropped hints. A purge does not prove their delivery: another copy of this node may have
@@ -254,7 +245,7 @@ impl Restoration {
         tracing::error!(
             "this older copy has writes that some replicas lacked. They are dropped, because they could bring deleted keys back. They are lost unless another node has them"
         );
-        self.parts.disk.lasting_alarm("lost-hints", self.parts.layout.level()).await
+        self.parts.disk.lasting_alarm("lost-hints").await
     }
 }
 

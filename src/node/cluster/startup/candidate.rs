@@ -22,7 +22,7 @@ use starling_peer::messages::{Answer, Candidate, Refusal, Reply, Request};
 use starling_protocol::cluster::renewal::RenewalError;
 use starling_protocol::cluster::{Change, ClusterState, Joiner, StampedState, Standing};
 use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
-use starling_types::{ClusterId, FIRST_VOTERS_SINCE, FeatureLevel};
+use starling_types::ClusterId;
 
 /// Why a candidate does not serve.
 const TO_BE_APPLIED: &str = "waiting to be applied: see `starling cluster plan` and `apply`";
@@ -43,6 +43,8 @@ struct Shown {
     shown: Vec<(PeerAddress, StampedState)>,
     /// Why a node that runs can't work with this one, if credentials are the cause.
     mistrust: Option<String>,
+    /// The address of a node whose release is too old.
+    too_old: Option<PeerAddress>,
 }
 
 impl FirstState {
@@ -71,7 +73,7 @@ impl FirstState {
             }
             self.runtime.set_start_reason(&why);
             let addresses = self.addresses(known.as_ref()).await;
-            let Shown { shown, mistrust } =
+            let Shown { shown, mistrust, too_old } =
                 self.show_to(&addresses, &responders, known.as_ref()).await;
             let states: Vec<StampedState>;
             (responders, states) = shown.into_iter().unzip();
@@ -91,8 +93,11 @@ impl FirstState {
                 if self.runtime.opened.copied_folder().is_some() {
                     return Err(RenewalError::LeftOut.into());
                 }
-                let checked = self.runtime.settings.check_as_candidate(state);
-                if checked.is_err() && state.features.level() == FeatureLevel::default() {
+                let settings = &self.runtime.settings;
+                let checked = settings.check_as_candidate(state);
+                let may_inherit =
+                    settings.auth.is_none() && (checked.is_err() || settings.has_credentials());
+                if may_inherit && state.is_first() {
                     why = "waiting for the new cluster to pass on its `auth`".into();
                     tokio::time::sleep(SHOW_EVERY).await;
                     continue;
@@ -116,6 +121,8 @@ impl FirstState {
                         Err(error) => format!("it could not be applied yet: {error}"),
                     },
                 };
+            } else if let Some(address) = too_old {
+                return Err(StartError::OldCluster(address));
             } else if let Some(mistrust) = mistrust {
                 why = mistrust;
             } else {
@@ -162,7 +169,7 @@ impl FirstState {
     }
 
     /// Announces this node at the first addresses, and to the members that responded last time: the first voters may have
-    /// moved. Goes on to further addresses if none responds, or if the cluster's release needs that.
+    /// moved. Goes on to further addresses if none responds.
     async fn show_to(
         &self,
         addresses: &[PeerAddress],
@@ -170,7 +177,6 @@ impl FirstState {
         known: Option<&StampedState>,
     ) -> Shown {
         let candidate = self.candidate().await;
-        let known = known.filter(|it| it.state.features.level() >= FIRST_VOTERS_SINCE);
         let show = async |address: &PeerAddress| {
             let request = match known {
                 Some(known) => Request::Announce(Box::new((candidate.clone(), known.stamp))),
@@ -200,6 +206,9 @@ impl FirstState {
                     Ok(answer) => round.shown.extend(state_in(answer).map(|it| (address, it))),
                     Err(failure) if failure.is_for_credentials() => {
                         round.mistrust = Some(format!("can't join through {address}: {failure}"));
+                    }
+                    Err(failure) if self.peers.has_failed_for_age(&address, &failure) => {
+                        round.too_old = Some(address);
                     }
                     Err(_) => {}
                 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::cluster::startup::FirstState;
@@ -58,6 +59,7 @@ impl FirstState {
             opened.identity.node.clone(),
             opened.identity.incarnation,
             terms,
+            self.runtime.release.level,
             promised,
         );
         *self.formation.lock() = Some(formation.with_folders(folders));
@@ -204,40 +206,42 @@ impl FirstState {
     }
 
     /// Asks nodes for their offers.
-    async fn ask_founders(self: &Arc<Self>, nodes: &[NodeId]) -> Result<(), FormationError> {
+    async fn ask_founders(self: &Arc<Self>, nodes: &[NodeId]) -> Result<(), StartError> {
         let deadline = Instant::now() + ASK_TIMEOUT;
         let terms = self.with_formation(|formation| formation.offer().terms);
-        let asks: Vec<_> = terms
-            .founders()
-            .iter()
-            .filter(|node| nodes.contains(&node.id))
-            .map(|node| async {
-                let offer = self.ask_founder(PeerAddress::new(&node.peer).ok()?, deadline).await;
-                offer.map(|offer| (node.id.clone(), offer))
-            })
-            .collect();
-        let mut offers: Vec<_> =
-            futures_util::future::join_all(asks).await.into_iter().flatten().collect();
+        let asked: Vec<&Founder> =
+            terms.founders().iter().filter(|node| nodes.contains(&node.id)).collect();
+        let responses = join_all(asked.iter().map(|node| self.ask_founder(node, deadline))).await;
+        let mut offers = Vec::new();
+        for (node, response) in asked.into_iter().zip(responses) {
+            offers.extend(response?.map(|offer| (node.id.clone(), offer)));
+        }
         // Process the offers of formed nodes first: they determine how the other offers are interpreted.
         offers.sort_by_key(|(_, offer)| !offer.is_formed);
         for (asked, offer) in offers {
             if offer.from != asked {
-                return Err(FormationError::Stranger(offer.from));
+                return Err(FormationError::Stranger(offer.from).into());
             }
             self.with_formation(|formation| formation.take(&offer))?;
         }
         Ok(())
     }
 
-    async fn ask_founder(self: &Arc<Self>, peer: PeerAddress, deadline: Instant) -> Option<Offer> {
+    async fn ask_founder(
+        &self,
+        founder: &Founder,
+        deadline: Instant,
+    ) -> Result<Option<Offer>, StartError> {
+        let Ok(peer) = PeerAddress::new(&founder.peer) else { return Ok(None) };
         let offer = self.with_formation(|formation| formation.offer());
         let request = Request::Found(Box::new(offer));
         match self.peers.call_address(&peer, Outgoing::control(request, deadline)).await {
-            Ok(Answer::Offer(offer)) => Some(*offer),
-            Ok(_) => None,
+            Ok(Answer::Offer(offer)) => Ok(Some(*offer)),
+            Ok(_) => Ok(None),
+            Err(failure) if failure.is_for_version() => Err(StartError::OldCluster(peer)),
             Err(failure) => {
                 tracing::debug!(%peer, %failure, "a founding node did not answer");
-                None
+                Ok(None)
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use starling_config::Settings;
 use starling_protocol::cluster::ClusterState;
-use starling_types::{ReplicationFactor, STARTS_SINCE, Weight, Zone};
+use starling_types::{ReplicationFactor, Weight, Zone};
 
 /// Logs a message if the settings name peers, but none of them is in the data directory's cluster. The operator may
 /// expect this node to join them, which it won't. This is not an error, because those nodes may have been replaced
@@ -40,15 +40,6 @@ pub fn settled_by_the_cluster(settings: &Settings, state: &ClusterState) {
             cluster = node.weight.as_f64(),
             "`weight` in the settings has no effect any more: the cluster has another weight for this node. Correct the \
              setting, or change the weight with `starling cluster apply --weight`"
-        );
-    }
-    let address = settings.advertise_peer.to_string();
-    if address != node.peer && state.features.level() < STARTS_SINCE {
-        tracing::warn!(
-            setting = address,
-            cluster = %node.peer,
-            "the other nodes go on reaching this one at the address that the cluster has for it. If that leads elsewhere \
-             now, give this node its address back, or point the host name here. Nodes can move once the upgrade is finished"
         );
     }
     let (given, present) = (settings.replication_factor, state.replication_factor);

@@ -2,6 +2,7 @@
 //!
 //! - `founders` finds the nodes of a new cluster, and `formation` forms it. A `candidate` joins an existing one.
 //! - `behind` recovers a data directory that is an older copy.
+//! - `old_state` starts a node of a cluster below feature level 5.
 //! - `mentions` logs the settings that the stored cluster state overrides.
 
 mod behind;
@@ -9,6 +10,7 @@ mod candidate;
 mod formation;
 mod founders;
 pub mod mentions;
+mod old_state;
 mod outdated;
 
 use std::collections::BTreeSet;

@@ -39,7 +39,7 @@ use starling_protocol::operation::OperationError;
 use starling_protocol::quorum::{Places, RepairMode};
 use starling_protocol::view::RecordView;
 use starling_storage::BoxFuture;
-use starling_types::{FeatureLevel, Key, KeyPath, KeyRange, Level, Order, PartitionId, Separator};
+use starling_types::{Key, KeyPath, KeyRange, Level, Order, PartitionId, Separator};
 
 /// The number of partitions in the first read. It quadruples with each read while the partitions have few keys.
 const FIRST_PARTITIONS: u32 = 8;
@@ -140,7 +140,6 @@ impl Coordinator {
                     let bytes = largest.take().unwrap_or_default();
                     drop(room.take(bytes, until).await.ok_or(OperationError::Overloaded)?);
                 }
-                Err(_) if self.has_old_nodes() => return Err(ListError::OldNodes),
                 Err(error) => return Err(error.into()),
             }
         }
@@ -207,11 +206,7 @@ impl Coordinator {
         let seal = |Position { partition, bound }| {
             let partition = PartitionId::new(partition);
             let of = (&paging.list.selection, paging.separator.as_ref());
-            Cursor { made_ms, partition, bound }.seal(
-                of,
-                key,
-                (state.cluster, state.features.level()),
-            )
+            Cursor { made_ms, partition, bound }.seal(of, key, state.cluster)
         };
         let next = paging.at.clone().map(seal);
         let Paging { keys, found, is_sorted, shares, .. } = paging;
@@ -223,15 +218,6 @@ impl Coordinator {
             shares,
             ..ListAnswer::default()
         })
-    }
-
-    /// Whether any node runs a release that does not support lists.
-    fn has_old_nodes(&self) -> bool {
-        let Some(layout) = self.layout.get() else { return false };
-        let needed = FeatureLevel::new(1).message_version();
-        let is_old = |address| self.peers.transport.version(&address) < needed;
-        layout.state.features.level() == FeatureLevel::default()
-            && layout.others().any(|peer| is_old(peer.address()))
     }
 
     /// Uses the record that the replicas agree on, or otherwise reads the key like a GET. `begun_ms` is when the

@@ -9,6 +9,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::fetched::Fetched;
 use crate::layout::ReplicaSet;
 use crate::peers::calls::{CallOptions, PeerFailure};
+use crate::reach::CallAnswer;
 use crate::reach::Question;
 use starling_peer::messages::{Answer, ListAsk, Part, Request};
 use starling_protocol::listing::ListedPage;
@@ -68,8 +69,10 @@ impl Fetched for Pages {
         .into()
     }
 
-    fn parse(job: &PageJob, answer: Answer) -> Result<Self, PeerFailure> {
-        let Answer::Listed(pages) = answer else { return Err(PeerFailure::WrongAnswer) };
+    fn parse(job: &PageJob, answer: CallAnswer) -> Result<Self, PeerFailure> {
+        let CallAnswer::Other(Answer::Listed(pages)) = answer else {
+            return Err(PeerFailure::WrongAnswer);
+        };
         let page = pages.into_iter().next().unwrap_or_else(|| Ok(job.unread()));
         Ok(Self(vec![page.map_err(PeerFailure::Refused)?]))
     }

@@ -27,8 +27,7 @@ impl Paging<'_> {
         self.deleted_in_a_row = 0;
         let job = PageJob {
             part: Part::Heads,
-            // Release 0.2.0 can't skip, and sends useless digests of `max_records` records instead. Keep that response
-            // small.
+            // Checkpoints are not records.
             max_records: 1,
             ..self.job(layout, position.bound.clone())
         };

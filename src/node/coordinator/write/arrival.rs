@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::coordinator::write::bundle::{ExitReason, PendingWrite, WriteBundle, WriteTurn};
-use starling_types::{FEWER_TRIPS_SINCE, KeyPath};
+use starling_types::KeyPath;
 
 /// How long a key counts as busy. The next write then spends a round trip to find out whether it still is.
 const BUSY_FOR: Duration = Duration::from_secs(1);
@@ -46,7 +46,6 @@ impl WriteBundle {
             || pending.is_document
             || pending.origin.is_forwarded()
             || search.is_left_to_first_replica
-            || self.layout.state.features.level() < FEWER_TRIPS_SINCE
         {
             return false;
         }

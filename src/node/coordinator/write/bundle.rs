@@ -15,7 +15,7 @@ use crate::coordinator::write::round::WriteRound;
 use crate::coordinator::{Coordinator, Reports, beyond_n, required_of};
 use crate::layout::{Layout, ReplicaSet};
 use crate::memory::Growing;
-use crate::operation::{Write, WriteKind};
+use crate::operation::Write;
 use crate::peers::calls::CallOptions;
 use crate::reach::Question;
 use crate::replica::turns::OwnTurn;
@@ -27,11 +27,7 @@ use starling_protocol::operation::{OperationError, Seen, WriteAnswer};
 use starling_protocol::quorum::{Mergeable, Places, ReplicaIndex, majority};
 use starling_storage::BoxFuture;
 use starling_telemetry::{RunningStep, Scope};
-use starling_types::{EXPIRY_SINCE, FeatureLevel, KeyPath, Level, Lifespan, TOUCHES_SINCE};
-
-/// The first feature level at which one replica serializes a key's concurrent writes, and `Idempotency-Key` is
-/// supported.
-const MEETING_SINCE: FeatureLevel = FeatureLevel::new(1);
+use starling_types::{KeyPath, Level};
 
 pub type WriteOutcome = Result<WriteAnswer, WriteFailure>;
 
@@ -255,21 +251,12 @@ impl WriteBundle {
         let is_sloppy = write.terms.sloppy.unwrap_or(bucket.sloppy) || level == Level::Any;
         let set = layout.replica_set(&write.mutation.path);
         level.for_write(set.n()).map_err(|error| beyond_n(&error, write.terms.level, 'w'))?;
-        if !self.writes_meet() || coordinator.runtime.instruments.has(PlantedBug::KeyForgotten) {
+        if coordinator.runtime.instruments.has(PlantedBug::KeyForgotten) {
             write.intent = None;
         }
         if coordinator.runtime.instruments.has(PlantedBug::WriteIgnoresSession) {
             write.terms.freshness.session =
                 write.terms.freshness.session.map(|_| Arc::new(Session::New));
-        }
-        if layout.state.features.level() < EXPIRY_SINCE {
-            if matches!(write.lifespan, Lifespan::Limited(_)) {
-                return Err(OperationError::LevelTooLow("values can have a ttl".into()));
-            }
-            write.lifespan = Lifespan::default();
-        }
-        if write.kind == WriteKind::Rewrite && layout.state.features.level() < TOUCHES_SINCE {
-            write.kind = WriteKind::Whole;
         }
         let (client, outcome) = oneshot::channel();
         let awaited = AwaitedWrite {
@@ -352,25 +339,19 @@ impl WriteBundle {
         self.layout = layout;
     }
 
-    /// Whether the key's first live replica serializes concurrent writes (correctness, section 2). Release 0.1.0 does
-    /// not do that.
-    pub fn writes_meet(&self) -> bool {
-        self.layout.state.features.level() >= MEETING_SINCE
-    }
-
     /// Whether a write has to be minted by the key's first live replica.
     pub(super) fn needs_first_replica(&self, pending: &PendingWrite) -> bool {
         let write = &pending.write;
         (write.is_conditional() || write.intent.is_some() || pending.is_document)
             && !pending.search.mints_on_arrival
-            && self.writes_meet()
     }
 
     /// Whether a write needs a turn from the key's first live replica. With `lww`, each quorum write does. Otherwise
     /// a touch could miss the write, and lose its new expiry.
     pub(super) fn needs_turn(&self, pending: &PendingWrite) -> bool {
         let replaces_current = pending.write.mutation.seen == Seen::OwnRead;
-        (self.writes_meet() && (replaces_current || (pending.is_lww && pending.needs_majority())))
+        replaces_current
+            || (pending.is_lww && pending.needs_majority())
             || pending.search.mints_on_arrival
             || self.needs_first_replica(pending)
     }

@@ -19,12 +19,12 @@ use starling_protocol::causality::{
     Context, Dot, Liveness, New, Record, Summary, TokenRoom, token_cover_for_get,
 };
 use starling_protocol::document::{
-    Counters, DocumentDraft, DocumentError, DocumentWrite, DocumentWriter, JsonRules, NO_ACTOR,
-    Replay, WriteKind, memory_for_record, memory_for_source,
+    Counters, DocumentDraft, DocumentError, DocumentWrite, DocumentWriter, NO_ACTOR, Replay,
+    WriteKind, memory_for_record, memory_for_source,
 };
 use starling_protocol::operation::{EtagSet, OperationError};
 use starling_protocol::quorum::{Places, RepairMode};
-use starling_types::{ActorId, DOCUMENTS_SINCE, Level, TOUCHES_SINCE, YIELDING_SINCE};
+use starling_types::{ActorId, Level};
 
 /// How long a write waits before it starts again, after this replica has refused the other replicas' records.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -49,23 +49,14 @@ impl WriteBundle {
             )));
         }
         match pending.write.kind {
-            WriteKind::Yielding if self.layout.state.features.level() < YIELDING_SINCE => {
-                Err(OperationError::LevelTooLow("writes can yield".into()))
-            }
             WriteKind::Increment => self.check_increment(pending),
             _ if pending.is_document => Ok(()),
-            WriteKind::Touch if self.layout.state.features.level() < TOUCHES_SINCE => {
-                Err(OperationError::LevelTooLow("a touch takes one step".into()))
-            }
             // The read could miss a newer value, even one that this node has just acknowledged.
             WriteKind::Touch if !pending.needs_majority() => {
                 Err(OperationError::Level("a touch in one step needs a quorum".into()))
             }
             WriteKind::Whole | WriteKind::Yielding | WriteKind::Touch | WriteKind::Rewrite => {
                 Ok(())
-            }
-            WriteKind::Edit if self.layout.state.features.level() < DOCUMENTS_SINCE => {
-                Err(OperationError::LevelTooLow("values can be edited".into()))
             }
             WriteKind::Edit => Err(DocumentError::Off(bucket.clone()).into()),
         }
@@ -163,13 +154,11 @@ impl WriteEdit<'_> {
 
     /// Applies the writes to the document, and returns the new version. Fails if every write fails.
     fn draft(&mut self, here: &Record, writer: DocumentWriter) -> Result<New, OperationError> {
-        let rules = JsonRules::at(self.bundle.layout.state.features.level());
         let parse = |PendingWrite { write, .. }: &PendingWrite| {
-            let parsed = DocumentWrite::parse_by(
+            let parsed = DocumentWrite::parse(
                 self.kind_of(write),
                 &write.mutation.content,
                 write.lifespan.prolonged(self.tie_ms),
-                rules,
             )?;
             Ok(parsed.named(write.intent, write.sender))
         };

@@ -14,10 +14,12 @@ use crate::coordinator::write::bundle::{
 };
 use crate::layout::Place;
 use crate::peers::calls::PeerFailure;
+use crate::reach::CallAnswer;
 use crate::reach::{Answered, Calls};
 use crate::runtime::instruments::{MintedWrite, PlantedBug};
+use starling_peer::messages::KeyAnswer;
 use starling_peer::messages::{
-    Answer, Carried, ExtendedMint, ForwardedWrite, KeyAsk, Mint, Minted, Refusal,
+    Carried, ExtendedMint, ForwardedWrite, KeyAsk, Mint, Minted, Refusal,
 };
 use starling_protocol::causality::{ContextToken, New, Record, token_cover_after_write};
 use starling_protocol::document::Counters;
@@ -103,9 +105,7 @@ impl WriteBundle {
         let goes_on = self.coordinator.runtime.instruments.has(PlantedBug::MintTwiceOnStartingOver);
         let pending = &mut self.writes[index];
         let outcome = match answer {
-            Ok(Answer::Written(outcome)) => *outcome,
-            Ok(Answer::Minted(minted)) => outcome_of(*minted, Counters::new(), None),
-            Ok(Answer::MintedExtended(minted, counters, session)) => {
+            Ok(CallAnswer::Key(KeyAnswer::Minted(minted, counters, session))) => {
                 outcome_of(*minted, counters, session)
             }
             Err(PeerFailure::Refused(Refusal::Unlearnt)) if !pending.search.was_taught => {

@@ -9,14 +9,11 @@ use crate::operation::{Write, WriteKind};
 use starling_protocol::causality::{Dot, Record, Value, Version};
 use starling_protocol::document::{Counters, DocumentEdit, DocumentError, increment_value};
 use starling_protocol::operation::OperationError;
-use starling_types::{INCREMENTS_SINCE, Level};
+use starling_types::Level;
 
 impl WriteBundle {
-    /// Refuses an increment that its cluster, its bucket or its level does not allow.
+    /// Refuses an increment that its bucket or its level does not allow.
     pub(super) fn check_increment(&self, pending: &PendingWrite) -> Result<(), OperationError> {
-        if self.layout.state.features.level() < INCREMENTS_SINCE {
-            return Err(OperationError::LevelTooLow("an lww bucket takes increments".into()));
-        }
         if !pending.is_lww && !pending.is_document {
             return Err(DocumentError::Off(pending.path().bucket.clone()).into());
         }

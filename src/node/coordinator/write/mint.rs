@@ -23,7 +23,7 @@ use starling_protocol::causality::{
     Value, Version, VersionHead, token_cover_for_get,
 };
 use starling_protocol::operation::{EtagSet, OperationError, Reached, ReplicaOutcome, Seen};
-use starling_types::{ATTEMPTS_SINCE, Lifespan, NodeId, VnodeId};
+use starling_types::{Lifespan, NodeId, VnodeId};
 
 /// How many copies of the record a write holds until the replicas have it: as read, as stored, in the store's log, and
 /// in messages.
@@ -477,13 +477,11 @@ impl<'a> WriteEdit<'a> {
     }
 
     /// The version whose rank a touch keeps with `lww`, so that the touch undoes no concurrent write. `None` for other
-    /// writes, and while a site may be unable to read that rank.
+    /// writes.
     fn touched(&self, here: &Record) -> Option<VersionHead> {
-        let WriteBundle { coordinator, layout, .. } = self.bundle;
         let pending = self.pending();
         let keeps_rank = matches!(pending.write.kind, WriteKind::Touch | WriteKind::Rewrite)
-            && self.resolve() == Resolve::Lww
-            && coordinator.links.rank_readers.has_sites_of(layout, &pending.path().bucket);
+            && self.resolve() == Resolve::Lww;
         keeps_rank.then(|| self.known(here).at(self.now_ms).winner().copied())?
     }
 
@@ -507,7 +505,7 @@ impl<'a> WriteEdit<'a> {
         let is_plain_touch = write.kind == WriteKind::Touch
             && write.mutation.conditions.is_empty()
             && here.heads().all(|head| head.origin == Origin::Plain);
-        if !self.bundle.writes_meet() || is_plain_touch {
+        if is_plain_touch {
             Origin::Plain
         } else if self.kind_of(write) == WriteKind::Yielding && self.resolve() == Resolve::Lww {
             Origin::Yielding
@@ -535,9 +533,7 @@ impl<'a> WriteEdit<'a> {
     /// Whether a write with an `Idempotency-Key` provably replaces no earlier attempt of itself. That holds if this
     /// node has seen all versions that the write replaces, because it would have found the attempt's receipt.
     fn knew_replaced(&self, here: &Record, seen: &Context) -> bool {
-        self.pending().write.intent.is_some()
-            && self.bundle.layout.state.features.level() >= ATTEMPTS_SINCE
-            && self.known(here).context().covers(seen)
+        self.pending().write.intent.is_some() && self.known(here).context().covers(seen)
     }
 
     /// The last modification time, from the local record and the read before the write.

@@ -218,7 +218,7 @@ impl WriteBundle {
     fn gather(self) {
         let coordinator = Arc::clone(&self.coordinator);
         let (inbox, runtime) = (&coordinator.writes, &coordinator.runtime);
-        let takes = |first: &PendingWrite| inbox.takes(runtime, &self.layout, &first.scope);
+        let takes = |first: &PendingWrite| inbox.takes(runtime, &first.scope);
         match self.writes.first().is_some_and(takes)
             && !self.writes.iter().any(PendingWrite::is_large)
         {

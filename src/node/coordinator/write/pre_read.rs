@@ -23,15 +23,17 @@ use crate::coordinator::write::retried::refuse_known;
 use crate::coordinator::{FAIL_OVER_AFTER, Reports};
 use crate::layout::ReplicaSet;
 use crate::peers::calls::{CallOptions, PeerFailure};
+use crate::reach::CallAnswer;
 use crate::reach::{Answered, Calls, Question};
 use crate::replica::turns::{NoTurn, TurnKind};
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::{Answer, KeyAsk, Part, Refusal, Resource};
+use starling_peer::messages::KeyAnswer;
+use starling_peer::messages::{KeyAsk, Part, Refusal, Resource};
 use starling_protocol::causality::Summary;
 use starling_protocol::operation::{OperationError, Reached, ReplicaOutcome, Seen};
 use starling_protocol::quorum::{Mergeable, Places, Quorum, RepairMode, ReplicaIndex};
 use starling_storage::schema::record_key;
-use starling_types::{LONE_TURNS_SINCE, Lifespan};
+use starling_types::Lifespan;
 
 /// The timeout of a request to end a turn. If the request is lost, the turn expires a little later anyway.
 const END_TIMEOUT: Duration = Duration::from_millis(500);
@@ -215,7 +217,7 @@ impl WriteBundle {
             calls.ask(set.peer(replica), replica, self.heads_request(pending, replica));
         }
         while let Some((replica, answer)) = calls.next().await {
-            if let Ok(Answer::Heads(heads)) = answer
+            if let Ok(CallAnswer::Key(KeyAnswer::Heads(heads))) = answer
                 && let Some(heads) = summary_of(heads)
             {
                 self.writes[0].pre_read.heard.insert(replica);
@@ -242,9 +244,7 @@ impl WriteBundle {
 
     fn turn_request(&self, pending: &PendingWrite) -> KeyAsk {
         let (path, table) = (pending.path().clone(), pending.set.vnode.table);
-        if pending.turn_kind() == TurnKind::Alone
-            && self.layout.state.features.level() >= LONE_TURNS_SINCE
-        {
+        if pending.turn_kind() == TurnKind::Alone {
             return KeyAsk::LoneTurn { path, table };
         }
         KeyAsk::Turn { path, table, is_over: false }
@@ -373,18 +373,20 @@ impl WriteBundle {
         let pending = &mut self.writes[index];
         let is_giver = matches!(pending.turn, WriteTurn::Asked(asked) if asked == replica);
         let heads = match answer {
-            Ok(Answer::Heads(heads)) => {
+            Ok(CallAnswer::Key(KeyAnswer::Heads(heads))) => {
                 pending.pre_read.ended.insert(replica);
                 summary_of(heads)
             }
-            Ok(Answer::Turn(Some(heads))) if is_giver => {
+            Ok(CallAnswer::Key(KeyAnswer::Turn(Some(heads)))) if is_giver => {
                 pending.turn = WriteTurn::Given(replica);
                 heads.ok().and_then(summary_of)
             }
-            Ok(Answer::Turn(None)) if is_giver && pending.search.mints_on_arrival => {
+            Ok(CallAnswer::Key(KeyAnswer::Turn(None)))
+                if is_giver && pending.search.mints_on_arrival =>
+            {
                 return self.leave_to_first_replica(index);
             }
-            Ok(Answer::Turn(None)) if is_giver => {
+            Ok(CallAnswer::Key(KeyAnswer::Turn(None))) if is_giver => {
                 (pending.turn, pending.exit) = (WriteTurn::None, Some(ExitReason::MustWait));
                 None
             }

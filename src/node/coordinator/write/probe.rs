@@ -14,14 +14,15 @@ use tokio::time::Instant;
 use crate::coordinator::fetched::{heads_of, summary_of};
 use crate::coordinator::write::bundle::{PendingWrite, WriteBundle};
 use crate::coordinator::write::pre_read::PreRead;
+use crate::reach::CallAnswer;
 use crate::reach::{Answered, Calls};
 use crate::runtime::generations::Generation;
 use crate::runtime::instruments::{Instruments, PlantedBug};
-use starling_peer::messages::{Answer, KeyAsk, Part, ProbedHeads};
+use starling_peer::messages::KeyAnswer;
+use starling_peer::messages::{KeyAsk, Part, ProbedHeads};
 use starling_protocol::causality::{Record, Summary};
 use starling_protocol::operation::ReplicaOutcome;
 use starling_protocol::quorum::{Places, ReplicaIndex};
-use starling_types::FEWER_TRIPS_SINCE;
 
 /// A minter that has responded within this time is not probed, so a busy node sends few probes.
 const JUST_NOW: Duration = Duration::from_millis(2);
@@ -116,9 +117,6 @@ impl WriteBundle {
 
     /// Asks as many healthy replicas as each write's level needs beside its minter.
     fn ask_for_probed_heads(&self, calls: &mut Calls<ProbeCall>) {
-        if self.layout.state.features.level() < FEWER_TRIPS_SINCE {
-            return;
-        }
         for (write, pending) in self.writes.iter().enumerate() {
             let PendingWrite { set, search, .. } = pending;
             if search.is_last_resort || !self.needs_first_replica(pending) {
@@ -147,7 +145,8 @@ impl WriteBundle {
     }
 
     fn take_heads(&mut self, call: ProbeCall, answer: Answered) {
-        if let (ProbeCall::Heads { write, replica }, Ok(Answer::Heads(heads))) = (call, answer)
+        if let (ProbeCall::Heads { write, replica }, Ok(CallAnswer::Key(KeyAnswer::Heads(heads)))) =
+            (call, answer)
             && let Some(heads) = summary_of(heads)
         {
             let pre_read = &mut self.writes[write].pre_read;

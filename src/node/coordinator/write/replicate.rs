@@ -18,12 +18,14 @@ use crate::coordinator::write::mint::NewVersion;
 use crate::coordinator::{Reports, required_of};
 use crate::layout::{Peer, Place};
 use crate::peers::calls::PeerFailure;
+use crate::reach::CallAnswer;
 use crate::reach::{Answered, Calls, Question, RecordSource};
 use crate::replica::edit::Committing;
 use crate::runtime::Phase;
 use crate::runtime::generations::MintGuard;
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::{Answer, Carried, Refusal, Request};
+use starling_peer::messages::KeyAnswer;
+use starling_peer::messages::{Carried, Refusal, Request};
 use starling_protocol::causality::{
     Context, ContextToken, Liveness, Summary, token_cover_after_write,
 };
@@ -312,7 +314,7 @@ impl<'a> Sends<'a> {
     fn take(&mut self, call: SendCall, answer: Answered) {
         let SendCall { write, replica, is_second } = call;
         let failure = match answer {
-            Ok(Answer::Merged(_) | Answer::Kept) => return self.count(write, replica, Ok(())),
+            Ok(CallAnswer::Key(KeyAnswer::Merged)) => return self.count(write, replica, Ok(())),
             Ok(_) => PeerFailure::WrongAnswer,
             Err(failure) => failure,
         };
@@ -365,7 +367,11 @@ impl<'a> Sends<'a> {
             let has_seen = |(_, taken): &(KeyPath, Carried)| {
                 Summary::from_stored_bytes(&taken.record).is_ok_and(|it| it.context().contains(dot))
             };
-            if taken.iter().any(has_seen) { Ok(Answer::Merged(None)) } else { Err(refusal) }
+            if taken.iter().any(has_seen) {
+                Ok(CallAnswer::Key(KeyAnswer::Merged))
+            } else {
+                Err(refusal)
+            }
         });
     }
 

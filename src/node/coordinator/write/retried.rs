@@ -18,8 +18,9 @@ use crate::coordinator::write::replicate::hint_for;
 use crate::layout::{Place, ReplicaSet};
 use crate::memory::{Growing, PATIENCE};
 use crate::operation::Write;
+use crate::reach::CallAnswer;
 use crate::reach::Calls;
-use starling_peer::messages::Answer;
+use starling_peer::messages::KeyAnswer;
 use starling_protocol::causality::{
     Content, Context, ContextToken, Entry, Liveness, Receipt, Survivors, Version,
     token_cover_after_write,
@@ -182,7 +183,7 @@ impl WriteBundle {
         }
         while let Some(((replica, fallback), answer)) = calls.next().await {
             match (answer, fallback) {
-                (Ok(Answer::Merged(_) | Answer::Kept), _) => {}
+                (Ok(CallAnswer::Key(KeyAnswer::Merged)), _) => {}
                 (_, Some(peer)) => {
                     calls.ask(&peer, (replica, None), hint_for(pending, replica, &record))
                 }

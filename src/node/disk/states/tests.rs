@@ -3,6 +3,7 @@ use starling_protocol::cluster::register::{Ask, Vote};
 use starling_protocol::cluster::{ChangeError, with_declared};
 use starling_storage::{Durability, MemoryStore, Store};
 use starling_types::Bucket;
+use starling_types::NodeId;
 
 fn with_one_more(state: &StampedState) -> StampedState {
     let bucket = Bucket::new(&format!("bucket-{}", state.stamp.epoch)).unwrap();

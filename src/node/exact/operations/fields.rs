@@ -6,10 +6,9 @@ use bytes::Bytes;
 
 use crate::memory::Memory;
 use crate::operation::AtomicResult;
-use starling_protocol::document::{DocumentEdit, FieldNote, NamedConditions, memory_for_source};
+use starling_protocol::document::{DocumentEdit, FieldNote, memory_for_source};
 use starling_protocol::exact::{KeyAction, KeyOperation};
 use starling_protocol::operation::{ExactFailure, OperationError};
-use starling_types::{DOCUMENTS_SINCE, FIELD_CONDITIONS_SINCE, FeatureLevel};
 
 /// The JSON of each edit, by operation index.
 pub(super) struct EditSources(BTreeMap<u32, Bytes>);
@@ -23,18 +22,6 @@ impl EditSources {
             }
         }
         Self(sources)
-    }
-
-    /// Refuses edits that a member of an older release would apply differently. That includes an empty `expect`.
-    pub fn check_level(&self, level: FeatureLevel) -> Result<(), OperationError> {
-        if level < DOCUMENTS_SINCE && !self.0.is_empty() {
-            return Err(OperationError::LevelTooLow("values can be edited".into()));
-        }
-        let has_expect = |source: &Bytes| NamedConditions::of(source).has_expect;
-        if level < FIELD_CONDITIONS_SINCE && self.0.values().any(has_expect) {
-            return Err(OperationError::LevelTooLow("an edit can have expect".into()));
-        }
-        Ok(())
     }
 
     /// Adds the notes of a transaction's outcome to the results of its operations.

@@ -12,7 +12,7 @@ use starling_protocol::exact::{
     KeyOperation, ReceiptAccount, Transaction, TransactionEnd, TransactionOutcome, TransactionTerms,
 };
 use starling_protocol::operation::{ExactFailure, OperationError};
-use starling_types::INDEX_PREFIXES_SINCE;
+use starling_types::FeatureLevel;
 
 /// The first pause of a write that waits for an index. Pauses double, because each attempt is an entry of the log.
 const FIRST_PAUSE: Duration = Duration::from_millis(25);
@@ -28,7 +28,7 @@ impl BucketCall<'_> {
         let exact = self.exact;
         let mut level = self.layout.state.features.level();
         if exact.runtime.instruments.has(PlantedBug::UnbuiltIndexTrusted) {
-            level = level.min(INDEX_PREFIXES_SINCE);
+            level = FeatureLevel::OLDEST;
         }
         let terms =
             TransactionTerms { ttl: exact.layout.ttl_of(self.bucket), level, account, tie_ms: 0 };

@@ -221,8 +221,6 @@ pub struct Change {
     pub waits_for: Vec<NodeId>,
     /// The new layout is in effect, and former holders are dropping their data.
     pub is_ending: bool,
-    /// The transition can go on without nodes that are declared dead.
-    pub can_give_up_nodes: bool,
     /// The data is copied. `partitions_done` now counts the compared partitions.
     pub is_comparing: bool,
     pub partitions_done: u32,

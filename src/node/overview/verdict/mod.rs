@@ -117,7 +117,7 @@ pub fn verdict(facts: &Facts) -> VerdictView {
     let mut also: Vec<String> = others.into_iter().map(|finding| finding.beside(facts)).collect();
     if !facts.silent.is_empty() && facts.unready.is_none() {
         let silent = words::list(&facts.silent, "and");
-        also.push(format!("No status from {silent}: busy, or on an older release."));
+        also.push(format!("No status from {silent}, which may be busy."));
     }
     if !facts.open.is_empty() && facts.unready.is_none() {
         let open = words::list(&facts.open, "and");

@@ -286,11 +286,7 @@ fn a_stuck_transition_names_the_blocking_node() {
 fn an_abort_is_advised_only_if_the_dead_node_is_the_only_one_that_joins() {
     let command = |facts: &Facts| verdict(facts).advice.pop().unwrap().command.unwrap();
     let waiting = |node: u32, joining: &[u32]| Facts {
-        change: Some(Change {
-            waits_for: ids([node]),
-            can_give_up_nodes: true,
-            ..change(joining.iter().copied())
-        }),
+        change: Some(Change { waits_for: ids([node]), ..change(joining.iter().copied()) }),
         ..well(5)
     };
     let source = Facts { down: down([4]), ..waiting(4, &[6]) };

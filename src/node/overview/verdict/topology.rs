@@ -13,7 +13,7 @@ const GOES_ON: &str = "Declare it dead. The transition then goes on, and keeps w
 impl Change {
     /// Whether the transition is worth finishing once a node is declared dead.
     fn goes_on_without(&self, node: &NodeId) -> bool {
-        self.can_give_up_nodes && self.joining != [node.clone()]
+        self.joining != [node.clone()]
     }
 }
 
@@ -25,7 +25,7 @@ pub fn put_abort_first(advice: &mut Vec<AdviceView>, facts: &Facts) {
         ["starling cluster apply", "starling server --rebuild"]
             .iter()
             .any(|it| command.starts_with(it))
-            && !(gives_up && facts.change.as_ref().is_some_and(|change| change.can_give_up_nodes))
+            && !gives_up
     };
     let is_running = facts.change.as_ref().is_some_and(|change| !change.is_ending);
     let Some(last) = advice.iter().rposition(begins_transition).filter(|_| is_running) else {

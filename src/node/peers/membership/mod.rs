@@ -424,7 +424,7 @@ impl Swim {
         let aside = Aside { mark: Some(self.peers.starts.own_mark()), sender, ..Aside::default() };
         for (address, data) in asked.sends {
             let gossip = Gossip { stamp, address: mine.clone(), data };
-            let version = self.transport.version(&address);
+            let version = self.peers.gossip_version(&address);
             let bytes = encode_with(&gossip, version, aside).expect("every version has gossip");
             self.transport.send(&address, Lane::Control, Written { version, bytes });
         }

@@ -34,7 +34,7 @@ impl Doubts {
         tracing::error!(
             "a file of hints was damaged. Writes with `consistency=any` or `sloppy=true` are lost if no replica has them"
         );
-        self.disk.lasting_alarm("lost-hints", self.layout.level()).await?;
+        self.disk.lasting_alarm("lost-hints").await?;
         let cause = match self.remove_returned_hints(layout, doubt).await {
             Ok(buckets) if buckets.is_empty() => None,
             Ok(buckets) => {

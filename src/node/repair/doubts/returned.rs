@@ -64,7 +64,7 @@ impl Doubts {
             cause,
             "keys that were deleted or dropped before a file was damaged may be back. Look for such keys, delete them again, and run `starling cluster acknowledge`"
         );
-        Ok(self.disk.lasting_alarm("lost-deletions", self.layout.level()).await?)
+        Ok(self.disk.lasting_alarm("lost-deletions").await?)
     }
 
     /// The comparison skips former vnodes, and can't tell anything after a rebuild. An unswept vnode still has the

@@ -20,7 +20,7 @@ use starling_protocol::cluster::{Features, Moves, TransitionPhase};
 use starling_protocol::quorum::majority;
 use starling_storage::schema::FeedRows;
 use starling_storage::{Batch, CommitError, Entries, KeyRange, ReadError, Space, Syncing, frame};
-use starling_types::{Bucket, Level, MANY_BUCKETS_SINCE, VnodeId};
+use starling_types::{Bucket, Level, VnodeId};
 
 pub struct Feeds {
     pub(super) common: Arc<CommonState>,
@@ -112,14 +112,10 @@ impl Feeds {
     }
 
     /// Adds the end of all searches for expiries to a batch, and returns their feeds.
-    pub(in crate::replica) fn end_searches(
-        &self,
-        batch: &mut Batch,
-        layout: &Layout,
-    ) -> Vec<Arc<Feed>> {
+    pub(in crate::replica) fn end_searches(&self, batch: &mut Batch) -> Vec<Arc<Feed>> {
         let mut all = self.all();
         all.retain(|feed| feed.state.borrow().unscanned_except.is_some());
-        all.iter().for_each(|feed| feed.end_search(batch, layout));
+        all.iter().for_each(|feed| feed.end_search(batch));
         all
     }
 
@@ -160,7 +156,7 @@ impl Feeds {
             }
             let incoming: Vec<_> =
                 fresh.iter().copied().filter(|it| layout.is_incoming(*it)).collect();
-            self.renew(batch, layout, &incoming);
+            self.renew(batch, &incoming);
         }
         let switch = |layout: &Layout| {
             let transition = layout.state.transition.as_ref();
@@ -180,27 +176,19 @@ impl Feeds {
             let mut groups = set.write_quorums(Level::Quorum).into_iter();
             groups.any(|group| group.required < majority(set.n()))
         });
-        let mut list_again =
-            |gaps: &mut Gaps| vnodes.iter().for_each(|it| gaps.list_again(batch, *it));
-        if vnodes.is_empty() || self.is_empty() {
+        if self.is_empty() {
             return;
         }
-        if has_common_gaps(layout) {
-            return list_again(&mut self.common.gaps.lock());
-        }
-        for feed in self.all() {
-            feed.with(|state| list_again(&mut state.gaps));
-            feed.ask_for_upkeep();
+        let mut gaps = self.common.gaps.lock();
+        for vnode in vnodes {
+            gaps.list_again(batch, vnode);
         }
     }
 
     /// Restarts all feeds in vnodes that are emptied and filled again, as part of `batch`. The caller must block all
     /// record changes.
-    pub fn renew(&self, batch: &mut Batch, layout: &Layout, vnodes: &[VnodeId]) {
+    pub fn renew(&self, batch: &mut Batch, vnodes: &[VnodeId]) {
         let all = if vnodes.is_empty() { Vec::new() } else { self.all() };
-        if !has_common_gaps(layout) {
-            return all.iter().for_each(|feed| feed.renew(batch, vnodes));
-        }
         // The limit has to lie after all stamps that a feed has drawn, and before all that it will draw.
         let Some(greatest) = all.iter().map(|feed| feed.state.borrow().count).max() else { return };
         let stamp = ChangeStamp { start: self.common.start, count: greatest + 1 };
@@ -208,10 +196,6 @@ impl Feeds {
         all.iter().for_each(|feed| feed.with(|state| state.count = stamp.count));
         self.common.gaps.lock().renew(batch, vnodes, stamp);
     }
-}
-
-fn has_common_gaps(layout: &Layout) -> bool {
-    layout.state.features.level() >= MANY_BUCKETS_SINCE
 }
 
 /// The state and the birth of a feed, from the ranges that [`Feeds::load`] has read.
@@ -237,7 +221,7 @@ impl Replica {
         batch.delete_range(Space::Changes, &[][..], BEHIND_ALL);
         let held: BTreeSet<_> =
             layout.own_vnodes().into_iter().chain(layout.next_vnodes()).collect();
-        self.feeds.renew(&mut batch, &layout, &Vec::from_iter(held));
+        self.feeds.renew(&mut batch, &Vec::from_iter(held));
         self.disk.commit(batch, Syncing::Always).await?;
         self.feeds.all().iter().for_each(|feed| feed.with(|state| state.is_damaged = false));
         Ok(())

@@ -1,6 +1,6 @@
 //! The vnodes in which change lists may lack entries (correctness, section 13, rules 5, 10 and 11).
 //!
-//! Each list has its own gaps. From feature level 4 on, a gap that concerns all lists is kept once, in the node's
+//! Each list has its own gaps. A gap that concerns all lists is kept once, in the node's
 //! *common* gaps. Otherwise a transition would write two rows for each bucket and vnode.
 
 use std::collections::{BTreeMap, BTreeSet};

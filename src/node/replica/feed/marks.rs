@@ -13,7 +13,6 @@ use crate::layout::Layout;
 use starling_protocol::causality::MAX_DRIFT_MS;
 use starling_storage::schema::FeedRows;
 use starling_storage::{Batch, ScanLimit, Space, frame};
-use starling_types::LATEST_MARK_SINCE;
 
 /// A mark may be this far ahead. A node follows its peers' clocks, and forgets that at a restart.
 const TOLERANCE_MS: u64 = 2 * MAX_DRIFT_MS;
@@ -22,11 +21,9 @@ const PAGE: ScanLimit = ScanLimit { entries: 512, bytes: 1 << 20 };
 
 impl Feed {
     /// Adds a bound on the expiry marks to a batch, so that a restart with a corrected clock finds them.
-    pub(super) fn store_latest_mark(&self, layout: &Layout, batch: &mut Batch, date_ms: u64) {
-        if layout.state.features.level() >= LATEST_MARK_SINCE {
-            let row = self.rows.latest_mark();
-            batch.put(Space::Changes, row, frame::encode(ROW_FORMAT, &date_ms));
-        }
+    pub(super) fn store_latest_mark(&self, batch: &mut Batch, date_ms: u64) {
+        let row = self.rows.latest_mark();
+        batch.put(Space::Changes, row, frame::encode(ROW_FORMAT, &date_ms));
     }
 }
 
@@ -64,7 +61,7 @@ impl FeedUpkeep {
         let places = keys.map(|(vnode, key)| (Arc::clone(feed), feed.place(vnode, key))).collect();
         let mut batch = Batch::default();
         if page.next.is_none() {
-            feed.store_latest_mark(layout, &mut batch, now_ms);
+            feed.store_latest_mark(&mut batch, now_ms);
         }
         self.apply(layout, Chore::Withdraw, places, batch).await?;
         let Some(next) = page.next else {

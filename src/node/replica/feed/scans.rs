@@ -20,7 +20,7 @@ use starling_protocol::changes::{Expiries, FeedId};
 use starling_protocol::cluster::TransitionId;
 use starling_storage::schema::{FeedRows, bucket_range, parse_record_key};
 use starling_storage::{Batch, KeyRange, Space, Syncing, frame};
-use starling_types::{Bucket, LayoutVersion, MANY_BUCKETS_SINCE, Order, VnodeId};
+use starling_types::{Bucket, LayoutVersion, Order, VnodeId};
 
 /// The scans that are due, and the progress of the running ones.
 #[derive(Default)]
@@ -60,10 +60,8 @@ impl FeedScans {
 
 impl Feed {
     /// Adds to a batch that this feed knows all expiries.
-    pub(super) fn end_search(&self, batch: &mut Batch, layout: &Layout) {
-        if layout.state.features.level() >= MANY_BUCKETS_SINCE {
-            batch.put(Space::Changes, self.rows.birth(), frame::encode(ROW_FORMAT, &self.born));
-        }
+    pub(super) fn end_search(&self, batch: &mut Batch) {
+        batch.put(Space::Changes, self.rows.birth(), frame::encode(ROW_FORMAT, &self.born));
     }
 
     pub(in crate::replica) fn note_searched(&self) {
@@ -195,7 +193,7 @@ impl FeedUpkeep {
         let places = page.entries.iter().filter(expires).filter_map(|(key, _)| place_of(key));
         let mut batch = Batch::default();
         if page.next.is_none() {
-            feed.end_search(&mut batch, layout);
+            feed.end_search(&mut batch);
         }
         let keys = places.map(|place| (Arc::clone(&feed), place)).collect();
         self.apply(layout, Chore::Expire, keys, batch).await?;

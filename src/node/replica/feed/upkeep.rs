@@ -202,7 +202,7 @@ impl FeedUpkeep {
         }
         if !places.is_empty() {
             let latest_ms = feed.state.borrow().latest_mark_ms;
-            feed.store_latest_mark(layout, &mut batch, latest_ms.max(now_ms));
+            feed.store_latest_mark(&mut batch, latest_ms.max(now_ms));
         }
         self.apply(layout, Chore::Expire, places.into_values().collect(), batch).await?;
         Ok(next_ms)

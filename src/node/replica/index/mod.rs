@@ -24,7 +24,7 @@ use starling_protocol::cluster::Features;
 use starling_protocol::index::{BuildState, DeclaredIndex, IndexId};
 use starling_storage::schema::{IndexRows, begin_with_vnode, parse_vnode_key};
 use starling_storage::{Batch, CommitError, KeyRange, ReadError, Space, Syncing, frame};
-use starling_types::{Bucket, MANY_BUCKETS_SINCE};
+use starling_types::Bucket;
 
 pub(super) use rows::{ChangedRows, RowBudget};
 pub use upkeep::IndexUpkeep;
@@ -168,13 +168,12 @@ impl Indexes {
         true
     }
 
-    /// The states of the indexes of ordinary buckets. From feature level 4 on, a bucket is left out if all its indexes
-    /// are built.
+    /// The states of the indexes of ordinary buckets. A bucket is left out if all its indexes are built.
     pub fn reports(&self, layout: &Layout) -> Vec<BuildReport> {
         let features = &layout.state.features;
         let buckets: BTreeSet<Bucket> = {
             let state = self.state.lock();
-            match state.is_damaged || features.level() < MANY_BUCKETS_SINCE {
+            match state.is_damaged {
                 true => state.declared.values().cloned().collect(),
                 false => state.unbuilt.iter().map(|id| state.declared[id].clone()).collect(),
             }

@@ -10,7 +10,7 @@ use crate::runtime::instruments::PlantedBug;
 use starling_protocol::merkle::{LeafIndex, Shape, Tree};
 use starling_storage::schema::MetaKey;
 use starling_storage::{Batch, CommitError, Space, Syncing, frame};
-use starling_types::{BootNumber, LARGE_NODES_SINCE, VnodeId};
+use starling_types::{BootNumber, VnodeId};
 
 const FORMAT: u8 = 1;
 
@@ -39,7 +39,7 @@ impl Trees {
     pub async fn save(&self, _gate: &ClosedGate) -> Result<(), CommitError> {
         // A failed batch may have appeared after its trees were settled.
         let is_sound = self.disk.refusal().is_none() && self.disk.failed_batches() == 0;
-        if self.layout.level() < LARGE_NODES_SINCE || !is_sound {
+        if !is_sound {
             return Ok(());
         }
         let (boot, mut left) = (self.runtime.opened.boot.this.number, self.known());

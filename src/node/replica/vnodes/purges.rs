@@ -7,12 +7,11 @@ use crate::layout::Layout;
 use starling_peer::messages::LastDeletion;
 use starling_protocol::cluster::StateStamp;
 use starling_storage::CommitError;
-use starling_types::{LARGE_NODES_SINCE, PurgeNumber, VnodeId};
+use starling_types::{PurgeNumber, VnodeId};
 
-/// The bound for a vnode that doesn't know how its earlier purges ended. `None` below feature level 4.
-fn until_now(layout: &Layout, number: PurgeNumber) -> Option<LastDeletion> {
-    let is_tracked = layout.state.features.level() >= LARGE_NODES_SINCE;
-    is_tracked.then_some(LastDeletion { number, state: layout.stamp })
+/// The bound for a vnode that doesn't know how its earlier purges ended.
+const fn until_now(layout: &Layout, number: PurgeNumber) -> LastDeletion {
+    LastDeletion { number, state: layout.stamp }
 }
 
 impl Vnodes {
@@ -48,7 +47,7 @@ impl Vnodes {
         let take = |meta: &mut Meta| {
             meta.purge = meta.purge.max(number);
             meta.promised = meta.promised.max(promised).max(number);
-            meta.deleted = until_now(layout, meta.promised);
+            meta.deleted = Some(until_now(layout, meta.promised));
         };
         self.change(&changing, vnode, take).await
     }
@@ -81,7 +80,7 @@ impl Vnodes {
         }
         let promise = |meta: &mut Meta| {
             meta.promised = number;
-            meta.deleted = meta.deleted.or_else(|| until_now(layout, before));
+            meta.deleted.get_or_insert(until_now(layout, before));
         };
         self.change(&changing, vnode, promise).await?;
         Ok(true)

@@ -9,7 +9,7 @@ use crate::operation::{BucketPatch, Service};
 use crate::tests::world::{World, keys, path, values_of};
 use starling_protocol::causality::Liveness;
 use starling_storage::Space;
-use starling_types::{KeyPath, Level, Release};
+use starling_types::{KeyPath, Level};
 
 const HOUR: Duration = Duration::from_hours(1);
 
@@ -201,14 +201,4 @@ async fn the_census_and_the_advice_for_a_full_disk_have_the_expired_bytes() {
     assert_eq!(counts, [(1, 5, 5), (0, 0, 10)]);
     let most = world.member(2).node.replica.most_expired();
     assert_eq!(most, Some((path("empty", "k").bucket, 10)));
-}
-
-#[tokio::test(start_paused = true)]
-async fn below_its_feature_level_a_value_keeps_its_bytes() {
-    let world = World::new(3).configure(|settings| settings.gc_grace = GRACE);
-    let (world, key) = (world.running(Release::FIFTH).started().await, path("b", "k"));
-    world.settle().await;
-    cache(&world, &key, "10s").await;
-    sleep(GRACE * 5).await;
-    assert_eq!((holders(&world, 3, &key), world.count(1, Space::Deletes)), (3, 1));
 }

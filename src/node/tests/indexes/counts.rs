@@ -29,7 +29,7 @@ async fn a_count_agrees_with_the_list_in_every_kind_of_bucket_and_before_an_upgr
         (json!({}), Release::THIS),
         (json!({"documents": true}), Release::THIS),
         (json!({"exact": true}), Release::THIS),
-        (json!({"exact": true}), Release::FIFTH),
+        (json!({"exact": true}), Release::PREVIOUS),
     ] {
         let world = started(World::new(4).running(release)).await;
         patch(&world, kind.clone()).await.expect("it is empty");

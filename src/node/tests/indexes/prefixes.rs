@@ -47,24 +47,3 @@ async fn other_keys_take_no_part_in_uniqueness() {
         world.put(1, &path("b", "user/eve"), r#"{"t": "ada@"}"#).level(Level::Quorum).send().await;
     assert!(matches!(twin, Err(OperationError::Exact(ExactFailure::NotUnique(_)))), "{twin:?}");
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_prefix_and_expect_are_refused_below_feature_level_5() {
-    let world = started(World::new(3).running(Release::FIFTH)).await;
-    let both = json!({"exact": true, "indexes": {"i": {"fields": ["/t"], "prefix": "u/"}}});
-    assert!(matches!(patch(&world, both).await, Err(TopologyError::LevelTooLow(_))));
-    patch(&world, json!({"exact": true})).await.expect("it is empty");
-    assert_eq!(declare_for(&world, json!({"prefix": ""})).await, IndexState::Ready);
-
-    let edit = async |json| {
-        let mut edit = world.put(1, &path("b", "k"), json).level(Level::Quorum);
-        edit.write.kind = WriteKind::Edit;
-        edit.send().await
-    };
-    for json in [r#"{"expect": {"/t": null}}"#, r#"{"expect": {}, "set": {"/t": 1}}"#] {
-        assert!(matches!(edit(json).await, Err(OperationError::LevelTooLow(_))), "{json}");
-    }
-    // A member of 0.5.0 could not read a note.
-    let outside = edit(r#"{"at_least": {"/t": 1}}"#).await;
-    assert!(matches!(outside, Err(OperationError::PreconditionFailed { .. })), "{outside:?}");
-}

@@ -1,4 +1,4 @@
-//! Yielding writes and touches in shared buckets, and below their feature level.
+//! Yielding writes and touches in shared buckets.
 
 use super::*;
 use crate::operation::WriteKind;
@@ -10,11 +10,11 @@ async fn put_yielding(world: &World, value: &str) -> Result<(), OperationError> 
     request.send().await.map(drop)
 }
 
-/// Two sites with a bucket that uses `lww`. The second runs `release`.
-async fn with_lww(release: Release) -> (Arc<Internet>, World, World) {
+/// Two sites with a bucket that uses `lww`.
+async fn with_lww() -> (Arc<Internet>, World, World) {
     let internet = Arc::default();
     let fra = site(&internet, "fra", World::new(1)).await;
-    let nyc = site(&internet, "nyc", World::new(1).running(release)).await;
+    let nyc = site(&internet, "nyc", World::new(1)).await;
     nyc.settle().await;
     for (world, other) in [(&fra, "nyc"), (&nyc, "fra")] {
         add(world, other).await.unwrap();
@@ -25,14 +25,7 @@ async fn with_lww(release: Release) -> (Arc<Internet>, World, World) {
 
 #[tokio::test(start_paused = true)]
 async fn an_earlier_write_at_another_site_wins_over_a_yielding_one() {
-    let (internet, fra, nyc) = with_lww(Release::THIS).await;
-    // The link is cut before fra has asked for the feature level of nyc.
-    patch(&fra, json!({"sites": ["nyc"]})).await.unwrap();
-    internet.cut("nyc").await;
-    // With `LevelTooLow`, a command would go on without yielding.
-    assert!(matches!(put_yielding(&fra, "first").await, Err(OperationError::NotReady(_))));
-    internet.connect("nyc", &nyc);
-    sleep(Duration::from_secs(30)).await;
+    let (internet, fra, nyc) = with_lww().await;
     share(&fra, &nyc).await;
     put_yielding(&fra, "first").await.unwrap();
     internet.cut("nyc").await;
@@ -47,27 +40,8 @@ async fn an_earlier_write_at_another_site_wins_over_a_yielding_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_write_yields_while_a_site_could_not_read_it() {
-    let (_internet, fra, nyc) = with_lww(Release::FIFTH).await;
-    share(&fra, &nyc).await;
-    for world in [&fra, &nyc] {
-        assert!(matches!(put_yielding(world, "v").await, Err(OperationError::LevelTooLow(_))));
-    }
-    let alone = World::new(1).running(Release::FIFTH).started().await;
-    assert!(matches!(put_yielding(&alone, "v").await, Err(OperationError::LevelTooLow(_))));
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_older_site_does_not_join_a_bucket_with_yielding_writes() {
-    let (_internet, fra, _nyc) = with_lww(Release::FIFTH).await;
-    put_yielding(&fra, "v").await.unwrap();
-    let refused = patch(&fra, json!({"sites": ["nyc"]})).await;
-    assert!(matches!(refused, Err(TopologyError::LevelTooLow(_))), "{refused:?}");
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_touch_ranks_like_the_write_that_chose_its_value() {
-    let (internet, mut fra, nyc) = with_lww(Release::THIS).await;
+    let (internet, mut fra, nyc) = with_lww().await;
     share(&fra, &nyc).await;
     sleep(Duration::from_secs(10)).await;
     for (order, winner) in
@@ -95,15 +69,4 @@ async fn a_touch_ranks_like_the_write_that_chose_its_value() {
             assert_eq!(world.values(1, &key()).await, [winner], "{order:?}");
         }
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_touch_stays_readable_for_an_older_site() {
-    let (_internet, fra, nyc) = with_lww(Release::FIFTH).await;
-    share(&fra, &nyc).await;
-    fra.put(1, &key(), "v").ok().await;
-    sleep(Duration::from_secs(10)).await;
-    fra.member(1).node.write(touch(&key())).await.unwrap();
-    let format = fra.stored(1, &key()).unwrap().to_stored_bytes()[0];
-    assert!(format <= 3, "release 0.5.0 can't read format {format}");
 }

@@ -51,14 +51,15 @@ async fn an_incompatible_peer_is_still_known_to_be_alive() {
 async fn both_sides_send_their_versions_in_the_headers() {
     let node = Node::with(speaking("11-12"));
     for (header, answer) in [
-        ("", "starling-version: 11"),
+        ("", "426 Upgrade Required"),
         ("Starling-Versions: 11-12\r\n", "starling-version: 12"),
         ("Starling-Versions: 12-15\r\n", "starling-version: 12"),
         ("Starling-Versions: 13-15\r\n", "426 Upgrade Required"),
-        ("Starling-Versions: 12\r\n", "400 Bad Request"),
+        ("Starling-Versions: 12\r\n", "426 Upgrade Required"),
     ] {
         let mut stream = TcpStream::connect(node.socket).await.expect("the node listens");
         let request = String::from_utf8_lossy(UPGRADE).replace("\r\n\r\n", "\r\n");
+        let request = request.replace("Starling-Versions: 16-17\r\n", "");
         stream.write_all(format!("{request}{header}\r\n").as_bytes()).await.expect("it reads");
         let head = read_head(&mut stream).await;
         assert!(head.contains(answer), "{header}: {head}");

@@ -30,7 +30,13 @@ pub(in crate::cluster) fn state(names: &[&str]) -> ClusterState {
     let terms =
         FoundingTerms::new(names.iter().map(founder).collect(), partitions, Default::default());
     let me = |i: usize| {
-        Formation::new(id(names[i]), DataIncarnation::new(i as u128), terms.clone(), None)
+        Formation::new(
+            id(names[i]),
+            DataIncarnation::new(i as u128),
+            terms.clone(),
+            starling_types::FeatureLevel::OLDEST,
+            None,
+        )
     };
     let mut first = me(0);
     for i in 1..names.len() {

@@ -3,7 +3,7 @@ use proptest::prelude::{prop_assert_eq, proptest};
 use super::*;
 use crate::cluster::change::tests::{id, joiner, state};
 use crate::cluster::{
-    Change, ChangeError, drops, edited, groups, raised, with_changes, with_declared, with_ttl,
+    Change, ChangeError, drops, edited, groups, with_changes, with_declared, with_ttl,
 };
 use starling_types::{Bucket, Level, ReplicationFactor, Ttl};
 
@@ -12,7 +12,7 @@ fn bucket(number: u16) -> Bucket {
 }
 
 fn first() -> StampedState {
-    StampedState::new(raised(&state(&["a", "b", "c", "d"]), DELTAS_SINCE).unwrap())
+    StampedState::new(state(&["a", "b", "c", "d"]))
 }
 
 fn with_properties(bucket: &Bucket, properties: Option<BucketProperties>) -> Change {
@@ -120,12 +120,6 @@ fn the_delta_of_one_more_bucket_does_not_grow_with_the_buckets() {
         sizes.push(encoded(last.delta.as_deref().unwrap()).len());
     }
     assert!(sizes.iter().all(|size| *size < sizes[0] + 10), "{sizes:?}");
-}
-
-#[test]
-fn below_feature_level_4_there_are_no_deltas() {
-    let old = StampedState::new(state(&["a", "b", "c"]));
-    assert!(old.followed_by(raised(&old.state, DELTAS_SINCE).unwrap()).delta.is_none());
 }
 
 #[test]

@@ -17,7 +17,13 @@ fn state() -> ClusterState {
     };
     let partitions = PartitionCount::new(1).expect("a power of two");
     let terms = FoundingTerms::new(vec![founder], partitions, Default::default());
-    let mut formation = Formation::new(node("a"), DataIncarnation::new(1), terms, None);
+    let mut formation = Formation::new(
+        node("a"),
+        DataIncarnation::new(1),
+        terms,
+        starling_types::FeatureLevel::OLDEST,
+        None,
+    );
     let Next::Promise(cluster) = formation.next() else { panic!("alone") };
     formation.promised(cluster);
     let Next::Formed(state) = formation.next() else { panic!("alone") };

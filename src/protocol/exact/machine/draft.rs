@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use super::{StateMachine, stamp_after};
 use crate::causality::Value;
 use crate::document::{
-    Counters, DocumentEdit, DocumentError, EditOutcome, FieldNote, JsonRules, edit_with_note,
+    Counters, DocumentEdit, DocumentError, EditOutcome, FieldNote, edit_with_note,
 };
 use crate::exact::command::{
     KeyAction, KeyHead, KeyOperation, KeyState, MOST_READ_BYTES, MOST_READ_MEMORY, TransactionEnd,
     TransactionTerms,
 };
 use crate::exact::rows::{RowName, StateRow};
-use starling_types::{ACCOUNTS_SINCE, FIELD_CONDITIONS_SINCE, Key, Lifespan, STRICT_BOUNDS_SINCE};
+use starling_types::{Key, Lifespan};
 
 /// The keys that a transaction has written so far, before it is known to succeed.
 pub(super) struct Draft<'a> {
@@ -73,7 +73,7 @@ impl<'a> Draft<'a> {
             match self.perform(place, operation) {
                 Ok((result, counters)) => {
                     memory += result.memory_bytes();
-                    if memory > MOST_READ_MEMORY && self.terms.level >= ACCOUNTS_SINCE {
+                    if memory > MOST_READ_MEMORY && self.terms.rules().counts_memory() {
                         return Err(TransactionEnd::TooLarge);
                     }
                     results.push(result);
@@ -125,14 +125,14 @@ impl<'a> Draft<'a> {
                     return Err(OperationFailure::TooLarge);
                 }
                 let most_bytes = usize::try_from(most_bytes).unwrap_or(usize::MAX);
-                let edit = DocumentEdit::parse_by(&source, JsonRules::at(self.terms.level))?;
+                let edit = DocumentEdit::parse_by(&source, self.terms.rules().json())?;
                 let EditOutcome { result, note } =
                     edit_with_note(self.value(&key), &edit, most_bytes)?;
-                if self.terms.level >= FIELD_CONDITIONS_SINCE {
+                if self.terms.rules().names_fields() {
                     self.notes.extend(note.map(|note| (place, note)));
                 }
                 // If an edit with a result has a note, the result lacks the field of a bound.
-                let is_strict = self.terms.level >= STRICT_BOUNDS_SINCE;
+                let is_strict = self.terms.rules().has_strict_bounds();
                 let result = result.filter(|_| !is_strict || note.is_none());
                 let edited;
                 (edited, counters) = result.ok_or(OperationFailure::Condition)?;

@@ -8,7 +8,6 @@ use crate::exact::command::{
     TransactionTerms,
 };
 use crate::exact::rows::{Dated, DatedRow, RowName, StateRow};
-use starling_types::ACCOUNTS_SINCE;
 
 /// A receipt without values counts only with the bytes beyond this allowance. The number of receipts bounds the rest.
 /// So a single write is never refused for its receipt, and neither is a batch of plain writes.
@@ -138,7 +137,7 @@ fn receipt_of(end: &TransactionEnd, terms: TransactionTerms) -> TransactionEnd {
         (*place, (0..).map(|at| format!("{at:02}")).zip(counters.values().copied()).collect())
     };
     match end {
-        TransactionEnd::Counted(states, counted) if terms.level >= ACCOUNTS_SINCE => {
+        TransactionEnd::Counted(states, counted) if terms.rules().counts_memory() => {
             TransactionEnd::Counted(states.clone(), counted.iter().map(numbered).collect())
         }
         _ => end.clone(),
@@ -163,7 +162,7 @@ fn with_paths(mut end: TransactionEnd, operations: &[KeyOperation]) -> Transacti
 
 /// The bytes with which a receipt counts towards `max_receipt_bytes`.
 fn counted_bytes(receipt: &TransactionEnd, terms: TransactionTerms) -> u64 {
-    if terms.level < ACCOUNTS_SINCE {
+    if !terms.rules().counts_memory() {
         return receipt.value_bytes();
     }
     let (TransactionEnd::Done(states) | TransactionEnd::Counted(states, _)) = receipt else {

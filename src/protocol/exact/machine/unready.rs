@@ -9,7 +9,7 @@ use super::StateMachine;
 use super::indexes::{Duplicate, NewPositions};
 use crate::exact::command::{KeyAction, KeyState, MOST_READ_BYTES, Transaction, TransactionEnd};
 use crate::index::{DeclaredIndex, IndexId, ValueTerms};
-use starling_types::{IndexName, Key, SUCCESSORS_SINCE};
+use starling_types::{IndexName, Key};
 
 /// The unique indexes that can't check a new term of a transaction.
 pub(super) struct UnreadyIndexes {
@@ -74,7 +74,7 @@ impl StateMachine {
         transaction: &'a Transaction,
         time_ms: u64,
     ) -> (BTreeSet<&'a Key>, Vec<&DeclaredIndex>) {
-        let indexes = self.indexes().filter(|_| transaction.terms.level >= SUCCESSORS_SINCE);
+        let indexes = self.indexes().filter(|_| transaction.terms.rules().guards_unique_indexes());
         let unready = indexes.map(|it| it.unready()).unwrap_or_default();
         let is_compared = |key: &&Key| {
             unready.iter().any(|it| it.definition.covers(key))
