@@ -26,7 +26,7 @@ const MEASURED: Duration = Duration::from_secs(6);
 /// The number of keys while another parameter grows.
 const KEYS: u64 = 10_000;
 
-pub fn main() -> anyhow::Result<()> {
+pub(super) fn main() -> anyhow::Result<()> {
     let asked: Vec<String> = std::env::args().skip(1).filter(|arg| !arg.starts_with('-')).collect();
     let does = |part: &str| asked.is_empty() || asked.iter().any(|asked| asked == part);
     tokio::runtime::Runtime::new()?.block_on(async {

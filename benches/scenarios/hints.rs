@@ -22,7 +22,7 @@ const SETTLE: Duration = Duration::from_secs(6);
 const CLIENTS: Pacing =
     Pacing { mix: Mix::Put, first_key: 50_000_000, keys: 10_000, per_second: None };
 
-pub fn main() -> anyhow::Result<()> {
+pub(super) fn main() -> anyhow::Result<()> {
     tokio::runtime::Runtime::new()?.block_on(bring())
 }
 

@@ -20,7 +20,7 @@ const ALONE: Duration = Duration::from_secs(15);
 /// How long compactions get to end before each measurement.
 const SETTLES: Duration = Duration::from_secs(8);
 
-pub fn main() -> anyhow::Result<()> {
+pub(super) fn main() -> anyhow::Result<()> {
     tokio::runtime::Runtime::new()?.block_on(measure())
 }
 

@@ -35,7 +35,7 @@ const SCENARIOS: [(&str, Scenario); 10] = [
 ];
 
 /// Runs the scenario that the arguments name, or the one with the name of the target.
-pub fn run() -> anyhow::Result<()> {
+pub(crate) fn run() -> anyhow::Result<()> {
     let named = std::env::args().find_map(|it| it.strip_prefix("--scenario=").map(String::from));
     let name = named.as_deref().unwrap_or(env!("CARGO_CRATE_NAME"));
     let (_, scenario) = SCENARIOS.iter().find(|(it, _)| *it == name).with_context(|| {

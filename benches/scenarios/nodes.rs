@@ -28,7 +28,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// If a node can't run, or a request fails.
-pub async fn bench(title: &str, nodes: usize, workloads: &[Workload]) -> anyhow::Result<()> {
+pub(super) async fn bench(title: &str, nodes: usize, workloads: &[Workload]) -> anyhow::Result<()> {
     let plan = Plan::from_environment()?;
     let rows = rows(workloads, &plan);
     let limits = measure_limits(&rows, &plan).await?;
@@ -43,7 +43,7 @@ pub async fn bench(title: &str, nodes: usize, workloads: &[Workload]) -> anyhow:
 }
 
 /// The processes. They are killed when this is dropped, and when this process ends.
-pub struct Cluster {
+pub(super) struct Cluster {
     /// The nodes' client addresses.
     pub addresses: Vec<SocketAddr>,
     peers: Vec<SocketAddr>,
@@ -62,7 +62,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If a node does not get ready. The error includes its log.
-    pub async fn start(count: usize) -> anyhow::Result<Self> {
+    pub(super) async fn start(count: usize) -> anyhow::Result<Self> {
         // The system's temporary folder may be in memory, where fsync is free.
         let folder = TempDir::new_in(env!("CARGO_TARGET_TMPDIR"))?;
         let ports = free_ports(2 * count)?;
@@ -82,7 +82,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the process can't start.
-    pub fn add_candidate(&mut self) -> anyhow::Result<(String, SocketAddr)> {
+    pub(super) fn add_candidate(&mut self) -> anyhow::Result<(String, SocketAddr)> {
         let ports = free_ports(2)?;
         let index = self.nodes.len();
         let id = format!("node-{index}");
@@ -102,7 +102,7 @@ impl Cluster {
     ///
     /// # Errors
     /// A node that has ended by itself, or does not end in time.
-    pub async fn stop_node(&mut self, index: usize) -> anyhow::Result<()> {
+    pub(super) async fn stop_node(&mut self, index: usize) -> anyhow::Result<()> {
         end(&self.nodes[index])?;
         let ended = timeout(STOP_TIMEOUT, self.nodes[index].process.wait()).await;
         let status = ended.context("a node did not stop in time")??;
@@ -114,12 +114,12 @@ impl Cluster {
     ///
     /// # Errors
     /// A process that can't be killed.
-    pub async fn kill_node(&mut self, index: usize) -> anyhow::Result<()> {
+    pub(super) async fn kill_node(&mut self, index: usize) -> anyhow::Result<()> {
         Ok(self.nodes[index].process.kill().await?)
     }
 
     /// A node's data directory.
-    pub fn data_of(&self, index: usize) -> PathBuf {
+    pub(super) fn data_of(&self, index: usize) -> PathBuf {
         self.folder.path().join(format!("node-{index}/data"))
     }
 
@@ -127,7 +127,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the node does not get ready. The error includes its log.
-    pub async fn start_node(&mut self, index: usize) -> anyhow::Result<()> {
+    pub(super) async fn start_node(&mut self, index: usize) -> anyhow::Result<()> {
         self.start_nodes(&[index]).await
     }
 
@@ -135,7 +135,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If a node does not get ready. The error includes its log.
-    pub async fn start_nodes(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
+    pub(super) async fn start_nodes(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
         for index in indexes {
             self.nodes[*index] = run(&self.folder.path().join(format!("node-{index}")))?;
         }
@@ -161,7 +161,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If a node failed during the measurement, or fails to stop.
-    pub async fn stop(mut self) -> anyhow::Result<()> {
+    pub(super) async fn stop(mut self) -> anyhow::Result<()> {
         self.nodes.iter().try_for_each(end)?;
         for index in 0..self.nodes.len() {
             self.stop_node(index).await?;
@@ -174,7 +174,7 @@ impl Cluster {
 ///
 /// # Errors
 /// A node that does not answer.
-pub async fn metric(nodes: &[SocketAddr], name: &str) -> anyhow::Result<f64> {
+pub(super) async fn metric(nodes: &[SocketAddr], name: &str) -> anyhow::Result<f64> {
     let mut sum = 0.0;
     for node in nodes {
         let mut connection = Connection::open(*node).await?;

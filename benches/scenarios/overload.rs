@@ -21,7 +21,7 @@ const LASTS: Duration = Duration::from_secs(15);
 /// Enough that no request has to wait for a connection.
 const CONNECTIONS: NonZeroU32 = NonZeroU32::new(2_000).expect("some");
 
-pub fn main() -> anyhow::Result<()> {
+pub(super) fn main() -> anyhow::Result<()> {
     let (nodes, clients) = halves(&sched_getaffinity(None)?);
     ensure!(nodes.count() > 0, "nodes and clients need a processor each");
     println!(

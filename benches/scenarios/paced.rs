@@ -18,7 +18,7 @@ const CONNECTIONS: NonZeroU32 = NonZeroU32::new(64).expect("some");
 
 /// The clients' workload and rate.
 #[derive(Clone, Copy, Debug)]
-pub struct Pacing {
+pub(super) struct Pacing {
     pub mix: Mix,
     pub first_key: u64,
     pub keys: u64,
@@ -28,7 +28,7 @@ pub struct Pacing {
 
 /// The clients' latencies, in nanoseconds.
 #[derive(Debug)]
-pub struct Felt {
+pub(super) struct Felt {
     /// Covers all requests.
     latency: Histogram<u64>,
     /// The p99 of each second, in ascending order.
@@ -37,7 +37,7 @@ pub struct Felt {
 
 impl Felt {
     /// Formats the ratio of this p99 to the p99 of `before`.
-    pub fn compared(&self, before: &Self) -> String {
+    pub(super) fn compared(&self, before: &Self) -> String {
         let all = self.p99() as f64 / before.p99() as f64;
         let typical = self.typical_p99() as f64 / before.typical_p99() as f64;
         format!("{all:.2} (in a typical second {typical:.2})")
@@ -81,7 +81,7 @@ impl fmt::Display for Felt {
 ///
 /// # Errors
 /// A request that failed.
-pub async fn clients(
+pub(super) async fn clients(
     addresses: &[SocketAddr],
     pacing: Pacing,
     until: impl Future<Output = ()>,

@@ -19,17 +19,17 @@ const WITHOUT_PEERS: [Workload; 3] = [
     Workload { name: "half and half", mix: Mix::Half, query: "" },
 ];
 
-pub fn of_three_nodes() -> anyhow::Result<()> {
+pub(super) fn of_three_nodes() -> anyhow::Result<()> {
     load::run(nodes::bench("three nodes, N=3, 1 KiB, 10,000 keys, synced", 3, &AT_QUORUM))
 }
 
-pub fn of_one_node() -> anyhow::Result<()> {
+pub(super) fn of_one_node() -> anyhow::Result<()> {
     load::run(nodes::bench("one node, 1 KiB, 10,000 keys, synced", 1, &WITHOUT_PEERS))
 }
 
 /// Measures the baseline: an HTTP server that stores nothing. With the argument `serve`, only runs that server, for use
 /// with other load generators.
-pub fn of_a_bare_hop() -> anyhow::Result<()> {
+pub(super) fn of_a_bare_hop() -> anyhow::Result<()> {
     if std::env::args().any(|argument| argument == "serve") {
         let server = Server::start()?;
         println!(

@@ -28,7 +28,7 @@ use super::together::{Cluster, client, get, ready};
 
 const VALUE_BYTES: usize = 100;
 
-pub fn main() -> anyhow::Result<()> {
+pub(super) fn main() -> anyhow::Result<()> {
     tokio::runtime::Runtime::new()?.block_on(async {
         let keys =
             std::env::var("STARLING_BENCH_REPAIR_KEYS").map_or(Ok(1_000_000), |n| n.parse())?;

@@ -8,18 +8,18 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 /// A change that lets candidates join.
-pub fn join(candidates: &[&(String, SocketAddr)]) -> Value {
+pub(super) fn join(candidates: &[&(String, SocketAddr)]) -> Value {
     let joiner = |(id, peer): &&(String, SocketAddr)| json!({"id": id, "peer": peer.to_string()});
     json!({"join": candidates.iter().map(joiner).collect::<Vec<_>>()})
 }
 
 /// A change that lets nodes leave.
-pub fn leave(nodes: &[&(String, SocketAddr)]) -> Value {
+pub(super) fn leave(nodes: &[&(String, SocketAddr)]) -> Value {
     json!({"leave": nodes.iter().map(|(id, _)| id).collect::<Vec<_>>()})
 }
 
 /// The measurements of one transition.
-pub struct Changed {
+pub(super) struct Changed {
     /// The time until only the new replica sets are read.
     switched: Duration,
     /// The time until the former holders have dropped their data.
@@ -34,7 +34,7 @@ pub struct Changed {
 
 impl Changed {
     /// Formats the estimated and the actual remaining time at each fifth of the transition.
-    pub fn forecasts(&self) -> String {
+    pub(super) fn forecasts(&self) -> String {
         let at_fifth = |fifth: u32| {
             let found = self.told.iter().find(|(at, _)| *at >= self.settled * fifth / 5);
             let pair = |(at, told): &(Duration, u64)| {
@@ -60,7 +60,7 @@ impl std::fmt::Display for Changed {
 }
 
 /// Changes the ring, and waits until the transition has left nothing to do.
-pub async fn change(address: SocketAddr, change: Value) -> anyhow::Result<Changed> {
+pub(super) async fn change(address: SocketAddr, change: Value) -> anyhow::Result<Changed> {
     let client = reqwest::Client::builder()
         .tls_backend_preconfigured(starling_tls::trust::nobody())
         .no_proxy()

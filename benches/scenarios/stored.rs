@@ -14,16 +14,16 @@ use starling_types::{
 use tokio::time::sleep;
 
 /// The default number of partitions.
-pub const PARTITIONS: u32 = 1_024;
+pub(super) const PARTITIONS: u32 = 1_024;
 
 /// Returns the bucket and key that the load generator uses for this key number.
-pub fn path(key: u32) -> KeyPath {
+pub(super) fn path(key: u32) -> KeyPath {
     let bucket = Bucket::new("bench").expect("valid");
     KeyPath { bucket, key: Key::new(format!("key-{key:08}").into_bytes()).expect("valid") }
 }
 
 /// Returns a key's vnode for the given replication factor.
-pub fn vnode(path: &KeyPath, replicas: u8) -> VnodeId {
+pub(super) fn vnode(path: &KeyPath, replicas: u8) -> VnodeId {
     let partitions = PartitionCount::new(PARTITIONS).expect("a power of two");
     let table = ReplicationFactor::new(replicas).expect("1 to 16");
     VnodeId { table, partition: partitions.partition_of(token_of(path)) }
@@ -34,7 +34,7 @@ pub fn vnode(path: &KeyPath, replicas: u8) -> VnodeId {
 ///
 /// # Errors
 /// If the store fails.
-pub async fn put_into(
+pub(super) async fn put_into(
     directory: &Path,
     replicas: u8,
     keys: u32,
@@ -63,7 +63,7 @@ pub async fn put_into(
 ///
 /// # Errors
 /// If the store fails.
-pub async fn settle(directory: &Path) -> anyhow::Result<()> {
+pub(super) async fn settle(directory: &Path) -> anyhow::Result<()> {
     const QUIET_FOR: u32 = 10;
     let store = RocksStore::open(directory, &RocksOptions::default())?;
     let mut quiet = 0;

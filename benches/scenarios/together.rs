@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 /// A node's folder and addresses.
-pub struct Place {
+pub(super) struct Place {
     /// Holds the settings and the data.
     pub folder: PathBuf,
     pub http: SocketAddr,
@@ -23,13 +23,13 @@ pub struct Place {
 }
 
 /// A node that runs in this process.
-pub struct Running {
+pub(super) struct Running {
     stop: oneshot::Sender<()>,
     ended: JoinHandle<anyhow::Result<()>>,
 }
 
 /// Nodes of one cluster, running or not.
-pub struct Cluster {
+pub(super) struct Cluster {
     /// The folder and addresses of each node.
     pub places: Vec<Place>,
     _folder: TempDir,
@@ -40,7 +40,7 @@ impl Cluster {
     ///
     /// # Errors
     /// No free ports, or no folders.
-    pub fn new(nodes: usize, further: &str) -> anyhow::Result<Self> {
+    pub(super) fn new(nodes: usize, further: &str) -> anyhow::Result<Self> {
         // The system's temporary folder may be in memory, where fsync is free.
         let folder = TempDir::new_in(env!("CARGO_TARGET_TMPDIR"))?;
         let listeners: Vec<TcpListener> = (0..2 * nodes)
@@ -79,7 +79,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Wrong settings.
-    pub fn start(&self, i: usize) -> anyhow::Result<Running> {
+    pub(super) fn start(&self, i: usize) -> anyhow::Result<Running> {
         let file = self.places[i].folder.join("starling.toml");
         let settings =
             Settings::load(Some(&file), std::iter::empty(), Overrides::default())?.settings;
@@ -100,7 +100,7 @@ impl Cluster {
     ///
     /// # Errors
     /// A node that does not get ready.
-    pub async fn start_all(&self) -> anyhow::Result<Vec<Running>> {
+    pub(super) async fn start_all(&self) -> anyhow::Result<Vec<Running>> {
         let running = (0..self.places.len()).map(|i| self.start(i)).collect::<Result<_, _>>()?;
         for place in &self.places {
             ready(place.http).await?;
@@ -114,7 +114,7 @@ impl Running {
     ///
     /// # Errors
     /// If the node has failed.
-    pub async fn stop(self) -> anyhow::Result<()> {
+    pub(super) async fn stop(self) -> anyhow::Result<()> {
         drop(self.stop);
         self.ended.await?
     }
@@ -124,7 +124,7 @@ impl Running {
 ///
 /// # Errors
 /// If the client can't be built.
-pub fn client() -> anyhow::Result<reqwest::Client> {
+pub(super) fn client() -> anyhow::Result<reqwest::Client> {
     static CLIENT: OnceLock<reqwest::Client> = OnceLock::new();
     if let Some(client) = CLIENT.get() {
         return Ok(client.clone());
@@ -140,7 +140,7 @@ pub fn client() -> anyhow::Result<reqwest::Client> {
 ///
 /// # Errors
 /// If there is no response, or it has an error status.
-pub async fn get(address: SocketAddr, path: &str) -> anyhow::Result<String> {
+pub(super) async fn get(address: SocketAddr, path: &str) -> anyhow::Result<String> {
     let answer = client()?.get(format!("http://{address}{path}")).send().await?;
     Ok(answer.error_for_status()?.text().await?)
 }
@@ -149,7 +149,7 @@ pub async fn get(address: SocketAddr, path: &str) -> anyhow::Result<String> {
 ///
 /// # Errors
 /// If the node is not ready in time.
-pub async fn ready(address: SocketAddr) -> anyhow::Result<()> {
+pub(super) async fn ready(address: SocketAddr) -> anyhow::Result<()> {
     let begun = Instant::now();
     while get(address, "/readyz").await.is_err() {
         ensure!(begun.elapsed() < Duration::from_secs(120), "{address} does not get ready");

@@ -108,7 +108,7 @@ pub struct ReplicationResponse {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub has_exchanged: Option<bool>,
-    /// For `describe`: this cluster's feature level.  Absent in other responses.
+    /// For `describe`: this cluster's feature level. Absent in other responses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u8")]
     pub feature_level: Option<u8>,

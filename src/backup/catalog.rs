@@ -20,27 +20,27 @@ use super::target::BackupTarget;
 use starling_api::checkpoints::{Manifest, SavedFile};
 use starling_types::NodeId;
 
-pub const BACKUPS: &str = "backups";
-pub const FILES: &str = "files";
+pub(crate) const BACKUPS: &str = "backups";
+pub(crate) const FILES: &str = "files";
 
-pub fn plan_path(backup: &str) -> Path {
+pub(crate) fn plan_path(backup: &str) -> Path {
     Path::from_iter([BACKUPS, backup, "plan.json"])
 }
 
-pub fn completion_path(backup: &str) -> Path {
+pub(crate) fn completion_path(backup: &str) -> Path {
     Path::from_iter([BACKUPS, backup, "complete.json"])
 }
 
-pub fn manifest_path(backup: &str, node: &NodeId) -> Path {
+pub(crate) fn manifest_path(backup: &str, node: &NodeId) -> Path {
     Path::from_iter([BACKUPS, backup, "nodes", &format!("{node}.json")])
 }
 
-pub fn file_path(node: &NodeId, file: &SavedFile) -> Path {
+pub(crate) fn file_path(node: &NodeId, file: &SavedFile) -> Path {
     Path::from_iter([FILES, node.as_str(), &format!("{}-{}", file.hash, file.name)])
 }
 
 /// Extracts the node from a path made by [`file_path`].
-pub fn node_of_file(path: &Path) -> Option<NodeId> {
+pub(crate) fn node_of_file(path: &Path) -> Option<NodeId> {
     let [FILES, node, file] = path.as_ref().split('/').collect::<Vec<_>>()[..] else { return None };
     let (hash, name) = file.split_once('-')?;
     let is_hash = hash.len() == 64 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -48,13 +48,13 @@ pub fn node_of_file(path: &Path) -> Option<NodeId> {
 }
 
 /// Whether a name is safe as the name of a local file.
-pub fn is_plain(name: &str) -> bool {
+pub(crate) fn is_plain(name: &str) -> bool {
     name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-'))
 }
 
 /// Whether this is the name of a file or folder that a file manager or a NAS creates automatically.
-pub fn is_litter(name: &str) -> bool {
+pub(crate) fn is_litter(name: &str) -> bool {
     name.starts_with(['.', '@', '#'])
         || ["thumbs.db", "desktop.ini"].iter().any(|known| name.eq_ignore_ascii_case(known))
 }

@@ -21,7 +21,7 @@ use starling_api::checkpoints::{Manifest, SavedFile};
 use starling_server::backup::hashes;
 
 /// A backup that is being copied to the target.
-pub struct Copying<'a> {
+pub(crate) struct Copying<'a> {
     pub target: &'a BackupTarget,
     pub name: &'a str,
     pub plan: &'a BackupPlan,
@@ -37,7 +37,7 @@ pub struct Copied {
 
 impl Copying<'_> {
     /// Copies the files of these nodes that the target lacks, `jobs` at a time.
-    pub async fn copy(&self, nodes: &[BackupMember], jobs: u16) -> anyhow::Result<Copied> {
+    pub(crate) async fn copy(&self, nodes: &[BackupMember], jobs: u16) -> anyhow::Result<Copied> {
         let manifests = self.wait_for_manifests(nodes).await?;
         for (node, manifest) in nodes.iter().zip(&manifests) {
             self.target.write(&manifest_path(self.name, &node.id), manifest).await?;
@@ -104,7 +104,7 @@ impl Copying<'_> {
     }
 
     /// Marks the backup as complete by storing `complete.json`. Returns `None` if some node's files are still missing.
-    pub async fn complete(&self) -> anyhow::Result<Option<Completion>> {
+    pub(crate) async fn complete(&self) -> anyhow::Result<Option<Completion>> {
         let Some(completion) = self.take_stock().await? else { return Ok(None) };
         // Credentials may be limited to the folders of backups.
         drop(self.target.note_backups(true).await);

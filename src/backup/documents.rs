@@ -178,11 +178,11 @@ mod in_hex {
 
     use starling_types::BackupId;
 
-    pub fn serialize<S: Serializer>(id: &BackupId, to: S) -> Result<S::Ok, S::Error> {
+    pub(super) fn serialize<S: Serializer>(id: &BackupId, to: S) -> Result<S::Ok, S::Error> {
         to.collect_str(id)
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<BackupId, D::Error> {
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<BackupId, D::Error> {
         let id = BackupId::parse_hex(&String::deserialize(from)?);
         id.ok_or_else(|| D::Error::custom("an id is 32 hex digits"))
     }

@@ -148,7 +148,7 @@ fn declarations(properties: &Value) -> impl Iterator<Item = (&String, &Value)> {
 }
 
 /// Replaces the declarations that were not in force by the former ones, which were.
-pub fn keep_former(properties: &mut Value) {
+pub(crate) fn keep_former(properties: &mut Value) {
     let former = properties.as_object_mut().and_then(|all| all.remove("former_indexes"));
     for (name, index) in former.as_ref().and_then(Value::as_object).into_iter().flatten() {
         properties["indexes"][name] = index.clone();
@@ -157,14 +157,14 @@ pub fn keep_former(properties: &mut Value) {
 }
 
 /// The `indexes` of a PATCH that drops the unique ones.
-pub fn unique_drops(present: &Value) -> Map<String, Value> {
+pub(crate) fn unique_drops(present: &Value) -> Map<String, Value> {
     let unique = declarations(present).filter(|(_, index)| index["unique"] == true);
     unique.map(|(name, _)| (name.clone(), Value::Null)).collect()
 }
 
 /// The `indexes` of a PATCH that restores the saved indexes. It names all other indexes, each `unique` and each
 /// prefix that has to go, because a PATCH keeps what it omits.
-pub fn patch(present: &Value, saved: &Value) -> Map<String, Value> {
+pub(crate) fn patch(present: &Value, saved: &Value) -> Map<String, Value> {
     let names = declarations(present).chain(declarations(saved)).map(|(name, _)| name);
     let declaration = |name: &String| {
         let mut declaration = saved["indexes"][name].clone();
@@ -180,7 +180,7 @@ pub fn patch(present: &Value, saved: &Value) -> Map<String, Value> {
 }
 
 /// Formats declarations or a [`patch`] for display.
-pub fn describe(indexes: &Map<String, Value>) -> String {
+pub(crate) fn describe(indexes: &Map<String, Value>) -> String {
     let one = |(name, declaration): (&String, &Value)| match read(declaration) {
         Ok(Some(declaration)) => builds::describe(name, &declaration),
         Ok(None) => format!("{name}(dropped)"),

@@ -33,7 +33,7 @@ const TRUSTED: Duration = Duration::from_secs(30);
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 
 /// The marker of one deletion.
-pub struct Marker<'a> {
+pub(crate) struct Marker<'a> {
     target: &'a BackupTarget,
     id: u64,
     count: Cell<u64>,
@@ -43,14 +43,14 @@ pub struct Marker<'a> {
 }
 
 impl<'a> Marker<'a> {
-    pub fn new(target: &'a BackupTarget) -> anyhow::Result<Self> {
+    pub(crate) fn new(target: &'a BackupTarget) -> anyhow::Result<Self> {
         let id: u64 = StdRng::try_from_rng(&mut SysRng)?.random();
 
         Ok(Self { target, id, count: Cell::new(0), stored: Cell::new((Instant::now(), 0)) })
     }
 
     /// Stores the marker. Anything read from the target before this call is out of date.
-    pub async fn store(&self) -> anyhow::Result<()> {
+    pub(crate) async fn store(&self) -> anyhow::Result<()> {
         self.stored.set(self.put().await?);
         Ok(())
     }
@@ -65,14 +65,14 @@ impl<'a> Marker<'a> {
     }
 
     /// How much longer the marker is certain to block every `create`; `None` if it has expired.
-    pub fn time_left(&self) -> Option<Duration> {
+    pub(crate) fn time_left(&self) -> Option<Duration> {
         let (instant, wall_ms) = self.stored.get();
         let by_wall = Duration::from_millis(now_ms().saturating_sub(wall_ms));
         TRUSTED.checked_sub(instant.elapsed().max(by_wall)).filter(|left| !left.is_zero())
     }
 
     /// Keeps renewing the marker. Returns once it has expired.
-    pub async fn until_lapsed(&self) {
+    pub(crate) async fn until_lapsed(&self) {
         while let Some(left) = self.time_left() {
             let renewal = async {
                 sleep(RENEW_EVERY).await;
@@ -86,7 +86,7 @@ impl<'a> Marker<'a> {
         }
     }
 
-    pub async fn remove(self) -> anyhow::Result<()> {
+    pub(crate) async fn remove(self) -> anyhow::Result<()> {
         for turn in 0..=self.count.get() / MOST_VERSIONS {
             self.target.remove(&self.path(turn)).await?;
         }
@@ -99,7 +99,7 @@ impl<'a> Marker<'a> {
 }
 
 /// Waits until no command deletes files.
-pub async fn wait_for_deletions(target: &BackupTarget) -> anyhow::Result<()> {
+pub(crate) async fn wait_for_deletions(target: &BackupTarget) -> anyhow::Result<()> {
     let is_marker = |object: &ObjectMeta| {
         object.location.filename().is_some_and(|name| u64::from_str_radix(name, 16).is_ok())
     };

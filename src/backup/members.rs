@@ -30,21 +30,21 @@ const QUICK: Duration = Duration::from_secs(10);
 /// A failure after which the backup begins again, with new checkpoints.
 #[derive(Debug, thiserror::Error)]
 #[error("{why}")]
-pub struct BeginAgain {
+pub(crate) struct BeginAgain {
     /// The node that has failed, if it was one node.
     pub node: Option<NodeId>,
     pub why: String,
 }
 
 #[derive(Clone, Debug)]
-pub struct BackupMember {
+pub(crate) struct BackupMember {
     pub id: NodeId,
     client: Client,
 }
 
 impl BackupMember {
     /// Begins a hold. The inner error says why this node can take no part.
-    pub async fn hold(&self, id: BackupId) -> anyhow::Result<Result<HoldView, String>> {
+    pub(crate) async fn hold(&self, id: BackupId) -> anyhow::Result<Result<HoldView, String>> {
         let request = self.client.request("PUT", &format!("/v1/holds/{id}")).timeout(QUICK);
         let answer = match send(request).await {
             Ok(answer) => answer,
@@ -61,12 +61,12 @@ impl BackupMember {
     }
 
     /// Fetches the description of the node's checkpoint.
-    pub async fn checkpoint(&self, id: BackupId) -> Result<CheckpointView, BeginAgain> {
+    pub(crate) async fn checkpoint(&self, id: BackupId) -> Result<CheckpointView, BeginAgain> {
         self.call("GET", &format!("/v1/checkpoints/{id}")).await
     }
 
     /// Downloads a file, and calls `got` with the size of each chunk.
-    pub async fn download(
+    pub(crate) async fn download(
         &self,
         id: BackupId,
         file: &SavedFile,
@@ -93,12 +93,12 @@ impl BackupMember {
     }
 
     /// Deletes a hold or a checkpoint. A failure does not matter: the node deletes both by itself later.
-    pub async fn release(&self, what: &str, id: BackupId) {
+    pub(crate) async fn release(&self, what: &str, id: BackupId) {
         let request = self.client.request("DELETE", &format!("/v1/{what}/{id}"));
         drop(send(request.timeout(QUICK)).await);
     }
 
-    pub fn failed(&self, error: &anyhow::Error) -> BeginAgain {
+    pub(crate) fn failed(&self, error: &anyhow::Error) -> BeginAgain {
         let why = format!("{}: {}", self.id, in_one_line(error));
         BeginAgain { node: Some(self.id.clone()), why }
     }
@@ -120,7 +120,7 @@ fn parsed<T: DeserializeOwned>(answer: &Answer) -> anyhow::Result<T> {
 }
 
 /// The nodes of one attempt.
-pub struct BackupMembers {
+pub(crate) struct BackupMembers {
     pub cluster_id: String,
     partitions: u32,
     feature_level: u8,
@@ -132,7 +132,7 @@ pub struct BackupMembers {
 
 impl BackupMembers {
     /// Fetches the nodes of the cluster, and leaves out those in `absent`.
-    pub async fn find(
+    pub(crate) async fn find(
         nodes: &Endpoints,
         mut absent: BTreeMap<NodeId, String>,
     ) -> anyhow::Result<Self> {
@@ -159,7 +159,7 @@ impl BackupMembers {
     }
 
     /// Starts a hold on every node, and then makes the checkpoints. They are valid only if no hold has ended meanwhile.
-    pub async fn make_checkpoints(
+    pub(crate) async fn make_checkpoints(
         &mut self,
         id: BackupId,
         begun_ms: u64,
@@ -224,18 +224,18 @@ impl BackupMembers {
     }
 
     /// Deletes the `holds` or the `checkpoints` of a backup on all nodes.
-    pub async fn release(&self, what: &str, id: BackupId) {
+    pub(crate) async fn release(&self, what: &str, id: BackupId) {
         join_all(self.present.iter().map(|node| node.release(what, id))).await;
     }
 }
 
 /// Names the nodes that take no part, each with the reason.
-pub fn describe_absent(absent: &BTreeMap<NodeId, String>) -> String {
+pub(crate) fn describe_absent(absent: &BTreeMap<NodeId, String>) -> String {
     absent.iter().map(|(node, why)| format!("{node} ({why})")).collect::<Vec<_>>().join(", ")
 }
 
 /// Tells the cluster that a complete backup has just ended.
-pub async fn note_backup(client: &Client) -> anyhow::Result<()> {
+pub(crate) async fn note_backup(client: &Client) -> anyhow::Result<()> {
     let answer = client.send_again(|| client.request("POST", "/v1/backups").repeatable()).await?;
     if answer.status.is_success() { Ok(()) } else { Err(problem(&answer)) }
 }

@@ -1,7 +1,7 @@
 //! Bugs that a test can plant, to show that it finds them. Only builds for tests have them.
 
 #[derive(Clone, Copy, Debug)]
-pub enum PlantedBug {
+pub(crate) enum PlantedBug {
     /// The state at a moment has the last value of a key that was deleted.
     DeletionsSkipped,
     /// An undo takes a key that was written after its window for an untouched one.
@@ -11,7 +11,7 @@ pub enum PlantedBug {
 }
 
 impl PlantedBug {
-    pub fn is_planted(self) -> bool {
+    pub(crate) fn is_planted(self) -> bool {
         cfg!(feature = "planted")
             && std::env::var("PLANTED_BUG").is_ok_and(|name| name == format!("{self:?}"))
     }

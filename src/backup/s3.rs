@@ -32,12 +32,12 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// A request has made no progress within its timeout.
 #[derive(Debug, thiserror::Error)]
 #[error("the server has not responded in time")]
-pub struct Hanging;
+pub(crate) struct Hanging;
 
 /// An error response for which the library has no type. It would have the status only in a text.
 #[derive(Debug, thiserror::Error)]
 #[error("the server responds with {status}: {body}")]
-pub struct S3Refusal {
+pub(crate) struct S3Refusal {
     pub status: StatusCode,
     pub body: String,
 }
@@ -183,7 +183,7 @@ fn cause_of<E: std::error::Error + 'static>(error: &anyhow::Error) -> Option<&E>
 }
 
 /// The HTTP status of a failed request.
-pub fn status_of(error: &anyhow::Error) -> Option<u16> {
+pub(crate) fn status_of(error: &anyhow::Error) -> Option<u16> {
     match cause_of(error) {
         Some(object_store::Error::Unauthenticated { .. }) => Some(401),
         Some(object_store::Error::PermissionDenied { .. }) => Some(403),

@@ -26,7 +26,7 @@ use starling_api::checkpoints::{Manifest, SavedFile};
 use starling_api::cluster::ClusterView;
 use starling_types::NodeId;
 
-pub fn target_on(store: Arc<dyn object_store::ObjectStore>) -> BackupTarget {
+pub(crate) fn target_on(store: Arc<dyn object_store::ObjectStore>) -> BackupTarget {
     let storage = TargetStorage::S3(S3Server::of(Arc::clone(&store), store, Arc::new(Unobserved)));
     BackupTarget { storage, name: "memory".into(), progress: Arc::new(Unobserved) }
 }

@@ -76,7 +76,7 @@ pub enum RestoreStage {
 
 #[derive(Debug, thiserror::Error)]
 #[error("the same command is running already")]
-pub struct InUse;
+pub(crate) struct InUse;
 
 pub struct Workspace {
     folder: PathBuf,

@@ -50,7 +50,7 @@ static WORDS: [&str; 12] = [
 ];
 
 /// The inputs that mutations start from.
-pub struct Corpus {
+pub(crate) struct Corpus {
     random: StdRng,
     words: &'static [&'static str],
     kept: Vec<Vec<u8>>,
@@ -59,13 +59,13 @@ pub struct Corpus {
 
 impl Corpus {
     /// Begins with the samples of a target.
-    pub fn new(target: &Target, seed: u64) -> Self {
+    pub(crate) fn new(target: &Target, seed: u64) -> Self {
         let random = StdRng::seed_from_u64(seed);
         Self { random, words: target.words, kept: (target.samples)(), known: HashSet::new() }
     }
 
     /// Generates an input by mutating one from the corpus.
-    pub fn make(&mut self) -> Vec<u8> {
+    pub(crate) fn make(&mut self) -> Vec<u8> {
         let mut input = self.any().to_vec();
         for _ in 0..self.random.random_range(1..=MAX_CHANGES) {
             self.change(&mut input);
@@ -75,7 +75,7 @@ impl Corpus {
     }
 
     /// Adds an input to the corpus if no earlier input had the same kind of parse result.
-    pub fn learn(&mut self, input: Vec<u8>, reading: ParsedShape) {
+    pub(crate) fn learn(&mut self, input: Vec<u8>, reading: ParsedShape) {
         if !self.known.insert(reading) {
             return;
         }

@@ -34,7 +34,7 @@ impl Layout {
     ///
     /// # Errors
     /// The bytes are not an HTTP/1.1 response, or the headers don't give the length of the body.
-    pub fn parse(bytes: &[u8]) -> io::Result<Option<Self>> {
+    pub(crate) fn parse(bytes: &[u8]) -> io::Result<Option<Self>> {
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut response = httparse::Response::new(&mut headers);
         let length = match response.parse(bytes) {
@@ -65,7 +65,7 @@ impl Layout {
     }
 
     /// Borrows the response from the buffer that was passed to `parse`.
-    pub fn of<'a>(&self, bytes: &'a [u8]) -> Response<'a> {
+    pub(crate) fn of<'a>(&self, bytes: &'a [u8]) -> Response<'a> {
         Response {
             status: self.status,
             body: &bytes[self.body.clone()],

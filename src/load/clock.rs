@@ -26,7 +26,7 @@ impl Timer {
         deprecated,
         reason = "the replacement is unsafe; this call is sound because the descriptor is owned"
     )]
-    pub fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         Ok(Self { file: AsyncFd::new(timerfd_create(TimerfdClockId::Monotonic, flags)?)? })
     }
@@ -35,7 +35,7 @@ impl Timer {
     ///
     /// # Errors
     /// A system call failed.
-    pub async fn wait_until(&self, due: Instant) -> io::Result<()> {
+    pub(crate) async fn wait_until(&self, due: Instant) -> io::Result<()> {
         let left = due.saturating_duration_since(Instant::now());
         if left.is_zero() {
             return Ok(());

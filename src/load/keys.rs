@@ -166,7 +166,7 @@ pub(super) struct Chooser {
 
 impl Chooser {
     /// `keys` must have at least one key.
-    pub fn new(keys: Arc<Keys>, distribution: Distribution) -> Self {
+    pub(crate) fn new(keys: Arc<Keys>, distribution: Distribution) -> Self {
         let count = keys.end() - keys.first;
         assert!(count > 0, "there are no keys to choose from");
         let ranks = match distribution {
@@ -179,7 +179,7 @@ impl Chooser {
         Self { keys, distribution, popularity: ranks.map(zipf) }
     }
 
-    pub fn choose(&self, rng: &mut StdRng) -> u64 {
+    pub(crate) fn choose(&self, rng: &mut StdRng) -> u64 {
         let (first, end) = (self.keys.first, self.keys.end());
         let rank = |zipf: &Zipf<f64>, rng: &mut StdRng| (zipf.sample(rng) as u64).max(1) - 1;
         match (self.distribution, &self.popularity) {

@@ -20,7 +20,7 @@ pub(super) struct Schedule {
 
 impl Schedule {
     /// Schedules one thread's share of the total rate. The threads' requests are interleaved evenly.
-    pub fn of_thread(begin: Instant, per_second: f64, thread: u32, threads: u32) -> Self {
+    pub(crate) fn of_thread(begin: Instant, per_second: f64, thread: u32, threads: u32) -> Self {
         let period_seconds = f64::from(threads) / per_second;
         let turn = f64::from(thread) / f64::from(threads);
         let first = begin + Duration::from_secs_f64(period_seconds * turn);
@@ -28,17 +28,17 @@ impl Schedule {
     }
 
     /// The due time of request `number`.
-    pub fn due(&self, number: u64) -> Instant {
+    pub(crate) fn due(&self, number: u64) -> Instant {
         self.first + Duration::from_secs_f64(self.period_seconds * number as f64)
     }
 
     /// Counts the requests that are due at or before `now`.
-    pub fn due_by(&self, now: Instant) -> u64 {
+    pub(crate) fn due_by(&self, now: Instant) -> u64 {
         self.count_while(now, |due| due <= now)
     }
 
     /// Counts the requests that are due strictly before `end`.
-    pub fn due_before(&self, end: Instant) -> u64 {
+    pub(crate) fn due_before(&self, end: Instant) -> u64 {
         self.count_while(end, |due| due < end)
     }
 
@@ -61,7 +61,7 @@ pub(super) struct Pacer {
 
 impl Pacer {
     /// Creates a pacer for `count` requests.
-    pub fn new(schedule: Schedule, count: u64) -> Rc<Self> {
+    pub(crate) fn new(schedule: Schedule, count: u64) -> Rc<Self> {
         let due = Semaphore::new(0);
         if count == 0 {
             due.close();
@@ -70,7 +70,7 @@ impl Pacer {
     }
 
     /// Waits until a request is due, and takes it. Returns the request's due time, or `None` if no requests are left.
-    pub async fn next(&self) -> Option<Instant> {
+    pub(crate) async fn next(&self) -> Option<Instant> {
         self.due.acquire().await.ok()?.forget();
         let number = self.taken.get();
         self.taken.set(number + 1);
@@ -84,7 +84,7 @@ impl Pacer {
     ///
     /// # Errors
     /// The system's timer failed.
-    pub async fn drive(&self) -> io::Result<()> {
+    pub(crate) async fn drive(&self) -> io::Result<()> {
         let timer = Timer::new()?;
         let mut released = 0;
         while released < self.count {
@@ -97,7 +97,7 @@ impl Pacer {
     }
 
     /// Stops handing out requests. Returns the number of unsent requests that were due at or after `from`.
-    pub fn end(&self, from: Instant) -> u64 {
+    pub(crate) fn end(&self, from: Instant) -> u64 {
         self.due.close();
         // Compute the due requests from the schedule instead of counting those that the timer has released, because the
         // timer lags on a busy machine.

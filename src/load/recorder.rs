@@ -110,17 +110,17 @@ pub(super) struct Notes {
 
 impl Notes {
     /// Starts with an interval that ends at `boundary`.
-    pub fn until(boundary: Instant) -> Self {
+    pub(crate) fn until(boundary: Instant) -> Self {
         Self { now: Interval::default(), next: Interval::default(), boundary }
     }
 
-    pub fn note(&mut self, noted: &Noted) {
+    pub(crate) fn note(&mut self, noted: &Noted) {
         let is_next = noted.ended >= self.boundary;
         if is_next { &mut self.next } else { &mut self.now }.note(noted);
     }
 
     /// Ends the interval and returns it. The next one ends at `boundary`.
-    pub fn turn(&mut self, boundary: Instant) -> Interval {
+    pub(crate) fn turn(&mut self, boundary: Instant) -> Interval {
         self.boundary = boundary;
         let next = std::mem::take(&mut self.next);
         std::mem::replace(&mut self.now, next)

@@ -47,7 +47,7 @@ impl Period {
     }
 
     /// The end of interval `number`. Intervals last one second, but are cut where the measurement begins and ends.
-    pub fn boundary(&self, number: usize) -> Instant {
+    pub(crate) fn boundary(&self, number: usize) -> Instant {
         let seconds = |count: usize| SECOND * u32::try_from(count).unwrap_or(u32::MAX);
         let warm = whole_seconds(self.measured_from - self.begin);
         if number < warm {
@@ -65,7 +65,7 @@ impl Period {
         number.checked_sub(1).map_or(self.begin, |before| self.boundary(before))
     }
 
-    pub fn part_at(&self, moment: Instant) -> Part {
+    pub(crate) fn part_at(&self, moment: Instant) -> Part {
         if moment < self.measured_from {
             Part::WarmUp
         } else if self.end.is_some_and(|end| moment >= end) {

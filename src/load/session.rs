@@ -92,14 +92,14 @@ pub(super) struct Session {
 
 impl Session {
     /// Creates client `number`. Clients are assigned to nodes round-robin.
-    pub fn new(purpose: Purpose, number: usize) -> Self {
+    pub(crate) fn new(purpose: Purpose, number: usize) -> Self {
         let node = number % purpose.nodes.len();
         let requests = Requests::new(&purpose.target, purpose.nodes[node]);
         Self { purpose, node, requests, connection: None, context: Vec::new() }
     }
 
     /// Performs an operation; opens the connection first if there is none.
-    pub async fn perform(
+    pub(crate) async fn perform(
         &mut self,
         operation: Operation,
         key: u64,
@@ -124,12 +124,12 @@ impl Session {
     }
 
     /// The node that this session currently uses.
-    pub fn node(&self) -> SocketAddr {
+    pub(crate) fn node(&self) -> SocketAddr {
         self.purpose.nodes[self.node]
     }
 
     /// Opens the connection, so that the first request does not pay for it.
-    pub async fn connect(&mut self) -> io::Result<()> {
+    pub(crate) async fn connect(&mut self) -> io::Result<()> {
         if self.connection.is_none() {
             let node = self.purpose.nodes[self.node];
             self.connection = Some(Connection::open_with(&self.purpose.target.access, node).await?);

@@ -52,7 +52,7 @@ pub(super) struct Worker {
 
 impl Worker {
     /// Connects, waits for the run's start and end times, and generates load.
-    pub async fn run(self, mut period: watch::Receiver<Option<Period>>) {
+    pub(crate) async fn run(self, mut period: watch::Receiver<Option<Period>>) {
         let connected = tokio::select! {
             connected = self.connect() => connected,
             () = self.stop.cancelled() => Err("the run was stopped while connecting".into()),

@@ -9,7 +9,7 @@ use crate::replica::Replica;
 use crate::runtime::Runtime;
 
 #[derive(Clone)]
-pub struct CoreParts {
+pub(crate) struct CoreParts {
     pub runtime: Arc<Runtime>,
     pub layout: Arc<CurrentLayout>,
     pub disk: Arc<Disk>,

@@ -281,10 +281,10 @@ pub enum OperationError {
          reuse one only to retry the same write"
     )]
     KeyReused,
-    /// An edit or a document was refused. Nothing was written. Since feature level 3.
+    /// An edit or a document was refused. Nothing was written.
     #[error(transparent)]
     Document(#[from] DocumentError),
-    /// Nothing was written. Since feature level 3.
+    /// Nothing was written.
     #[error(
         "no reachable replica has the writes that this session has seen, so nothing was done; retry with the same token, or give up \
          its guarantees and begin again with `new`"

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -14,7 +15,7 @@ use starling_peer::http::{HttpTransport, takes_connections};
 use starling_peer::messages::{
     Answer, Aside, EnvelopeRef, Refusal, Reply, Request, decode_reply, encode_request,
 };
-use starling_peer::{Lane, PeerAddress, Transport as _, Written};
+use starling_peer::{Condition, Lane, PeerAddress, Transport as _, Written};
 use starling_protocol::cluster::{ClusterNode, ClusterState};
 use starling_tls::Credentials;
 use starling_types::{DataIncarnation, Release};
@@ -61,6 +62,21 @@ impl<'a> NamedPeers<'a> {
         self.call_all(None, &Request::State).await.into_iter().filter_map(state_in).collect()
     }
 
+    /// A peer that runs in a cluster below feature level 5. It has no message version of this release, or its state does
+    /// not decode.
+    pub(super) async fn old_member(&self) -> Option<PeerAddress> {
+        for place in self.places().await {
+            let is_old = match self.exchange(&place, None, &Request::State).await {
+                Some(bytes) => decode_reply(&bytes, Release::claimed().messages).is_err(),
+                None => self.transport.condition(&place) == Condition::Foreign,
+            };
+            if is_old {
+                return Some(place);
+            }
+        }
+        None
+    }
+
     /// Whether a peer is in a cluster that `--new-cluster` has begun under this name.
     pub(super) async fn have_begun(&self, name: &str) -> bool {
         let survey = Request::Survey(self.settings.advertise_peer.clone());
@@ -83,9 +99,13 @@ impl<'a> NamedPeers<'a> {
         self.call_all(to, &Request::Status).await.iter().any(is_serving)
     }
 
-    async fn call_all(&self, to: Option<DataIncarnation>, request: &Request) -> Vec<Reply> {
+    async fn places(&self) -> Vec<PeerAddress> {
         let peers = self.settings.named_peers();
-        let places = join_all(peers.iter().map(|it| self.transport.places_of(it))).await.concat();
+        join_all(peers.iter().map(|peer| self.transport.places_of(peer))).await.concat()
+    }
+
+    async fn call_all(&self, to: Option<DataIncarnation>, request: &Request) -> Vec<Reply> {
+        let places = self.places().await;
         let answers = join_all(places.iter().map(|place| self.call(place, to, request))).await;
         answers.into_iter().flatten().collect()
     }
@@ -96,6 +116,16 @@ impl<'a> NamedPeers<'a> {
         to: Option<DataIncarnation>,
         request: &Request,
     ) -> Option<Reply> {
+        let bytes = self.exchange(peer, to, request).await?;
+        Some(decode_reply(&bytes, Release::claimed().messages).ok()?.0)
+    }
+
+    async fn exchange(
+        &self,
+        peer: &PeerAddress,
+        to: Option<DataIncarnation>,
+        request: &Request,
+    ) -> Option<Bytes> {
         let envelope = EnvelopeRef {
             from: &self.settings.id,
             incarnation: DataIncarnation::new(0),
@@ -111,9 +141,7 @@ impl<'a> NamedPeers<'a> {
             let bytes = encode_request(&envelope, version, Aside::default()).ok()?;
             let request = Written { version, bytes };
             match self.transport.call(peer, Lane::Control, request, deadline).await {
-                Ok(bytes) => {
-                    return Some(decode_reply(&bytes, Release::claimed().messages).ok()?.0);
-                }
+                Ok(bytes) => return Some(bytes),
                 // The first call to the previous release only finds out which version to speak.
                 Err(_) if self.transport.version(peer) != version => {}
                 Err(_) => return None,

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Context as _;
 
 /// A written PID file, with its previous contents.
-pub struct PidFile<'a> {
+pub(crate) struct PidFile<'a> {
     path: &'a Path,
     before: Option<Vec<u8>>,
 }
@@ -15,7 +15,7 @@ impl<'a> PidFile<'a> {
     ///
     /// # Errors
     /// If the file can't be written.
-    pub fn write(path: &'a Path) -> anyhow::Result<Self> {
+    pub(crate) fn write(path: &'a Path) -> anyhow::Result<Self> {
         let before = std::fs::read(path).ok();
         std::fs::write(path, own_line())
             .with_context(|| format!("can't write the process id to {}", path.display()))?;
@@ -24,7 +24,7 @@ impl<'a> PidFile<'a> {
 
     /// Restores the file's previous contents after a failed startup. The previous id may belong to a process that still
     /// runs this node. Does nothing if another process has written its own id meanwhile.
-    pub fn put_back(self) {
+    pub(crate) fn put_back(self) {
         if !std::fs::read(self.path).is_ok_and(|now| now == own_line().as_bytes()) {
             return;
         }

@@ -108,6 +108,11 @@ async fn ensure_peers(peers: &NamedPeers<'_>) -> anyhow::Result<()> {
          them in `join` instead of `initial_nodes`; otherwise retry once a peer is up",
         names.join(", ")
     );
+    if peers.states().await.is_empty()
+        && let Some(address) = peers.old_member().await
+    {
+        return Err(anyhow::Error::from(StartError::OldCluster(address)).context(NOTHING_DELETED));
+    }
     Ok(())
 }
 

@@ -31,7 +31,7 @@ pub(super) struct StoreLimits {
 }
 
 impl StoreLimits {
-    pub fn of_this_process(settings: &Settings) -> Self {
+    pub(crate) fn of_this_process(settings: &Settings) -> Self {
         let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         Self::of(settings, descriptors, crate::threads())
     }
@@ -56,7 +56,7 @@ impl StoreLimits {
     }
 
     /// The threads for compactions and flushes together. RocksDB uses a quarter of them for flushes, and at least one.
-    pub fn background_jobs(self) -> u32 {
+    pub(crate) fn background_jobs(self) -> u32 {
         self.compaction_threads + (self.compaction_threads / 3).max(1)
     }
 }

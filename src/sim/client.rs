@@ -33,7 +33,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// The number of retries of a write with an unknown outcome.
 const RETRIES: u32 = 2;
 
-pub struct Client {
+pub(crate) struct Client {
     number: usize,
     world: Arc<World>,
     random: StdRng,
@@ -110,13 +110,13 @@ fn name(key: usize, value: ValueId) -> Option<Intent> {
 }
 
 impl Client {
-    pub fn new(number: usize, world: Arc<World>) -> Self {
+    pub(crate) fn new(number: usize, world: Arc<World>) -> Self {
         let seed = world.scenario.seed ^ 0xc11e_0000 ^ number as u64;
         let random = StdRng::seed_from_u64(seed);
         Self { number, world, random, memory: BTreeMap::new() }
     }
 
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let world = Arc::clone(&self.world);
         for (number, step) in world.scenario.clients[self.number].steps.iter().enumerate() {
             if !world.only.has_step(self.number, number) {
@@ -128,7 +128,7 @@ impl Client {
     }
 
     /// Runs a step at the site `world`. The client keeps its contexts from other sites.
-    pub async fn step_in(&mut self, world: &Arc<World>, step: &Step) {
+    pub(crate) async fn step_in(&mut self, world: &Arc<World>, step: &Step) {
         self.world = Arc::clone(world);
         self.step(step).await;
     }

@@ -9,7 +9,7 @@ use starling_types::{KeyPath, MessageVersions, Release};
 const SPOKEN: MessageVersions = Release::THIS.messages;
 
 /// Formats a network message.
-pub fn message(from: &PeerAddress, to: &PeerAddress, bytes: &[u8]) -> String {
+pub(crate) fn message(from: &PeerAddress, to: &PeerAddress, bytes: &[u8]) -> String {
     let (from, to) = (node(from), node(to));
     let what = if let Ok(envelope) = decode::<Envelope>(bytes, SPOKEN) {
         request(&envelope.request)
@@ -68,7 +68,7 @@ fn shortened(text: &str) -> String {
 }
 
 /// Serialises all entries of a batch for the trace's hash.
-pub fn batch_bytes(node: usize, batch: &Batch) -> Vec<u8> {
+pub(crate) fn batch_bytes(node: usize, batch: &Batch) -> Vec<u8> {
     let mut bytes = vec![node as u8];
     let mut add = |kind: u8, space: Space, parts: [&[u8]; 2]| {
         bytes.push(kind);
@@ -89,7 +89,7 @@ pub fn batch_bytes(node: usize, batch: &Batch) -> Vec<u8> {
 }
 
 /// Formats a batch that a node writes to its disk.
-pub fn batch(node: usize, batch: &Batch) -> String {
+pub(crate) fn batch(node: usize, batch: &Batch) -> String {
     let changes = batch.changes().iter().map(|change| match change {
         BatchEntry::Put { space: Space::Records, key, .. } => format!("put {}", record(key)),
         BatchEntry::Put { space, key, .. } => {

@@ -66,7 +66,7 @@ impl Default for DiskFaults {
 }
 
 /// Called with every batch when it is queued.
-pub type BatchWitness = Arc<dyn Fn(&Batch) + Send + Sync>;
+pub(crate) type BatchWitness = Arc<dyn Fn(&Batch) + Send + Sync>;
 
 /// An open store on a simulated disk. It lives as long as the node's process. [`SimDisk::take_out`] returns the data
 /// that survives.

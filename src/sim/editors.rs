@@ -49,7 +49,7 @@ const EDITORS_OF_A_SITE: u64 = 2;
 /// The maximum number of attempts per write.
 const ATTEMPTS: usize = 4;
 
-pub struct Editors {
+pub(crate) struct Editors {
     shared: Arc<Shared>,
     running: Vec<JoinHandle<()>>,
 }
@@ -89,12 +89,12 @@ fn terms(level: Level, timeout: Duration, number: u128) -> RequestOptions {
 
 impl Editors {
     /// Starts the editors, if the scenario has any.
-    pub fn start(world: &Arc<World>) -> Self {
+    pub(crate) fn start(world: &Arc<World>) -> Self {
         Self::at_site(world, 0, None)
     }
 
     /// Like [`Self::start`], for one site. The new editors share their documents with `others`.
-    pub fn at_site(world: &Arc<World>, site: usize, others: Option<&Self>) -> Self {
+    pub(crate) fn at_site(world: &Arc<World>, site: usize, others: Option<&Self>) -> Self {
         let shared = Shared {
             world: Arc::clone(world),
             is_over: AtomicBool::new(false),
@@ -118,7 +118,7 @@ impl Editors {
     }
 
     /// Waits until all editors have stopped.
-    pub async fn stop(&mut self) {
+    pub(crate) async fn stop(&mut self) {
         self.shared.is_over.store(true, Ordering::Relaxed);
         for editor in self.running.drain(..) {
             editor.await.expect("an editor does not panic");
@@ -126,19 +126,19 @@ impl Editors {
     }
 
     /// Counts the writes that the editors have sent.
-    pub fn writes(&self) -> usize {
+    pub(crate) fn writes(&self) -> usize {
         let count = |story: &KeyStory| story.writes.len() + usize::from(story.rival.is_some());
         self.shared.stories.lock().values().map(count).sum()
     }
 
     /// Like [`Self::finish`], but the final reads must show the writes of all `sites`. Those sites must have converged.
-    pub async fn finish_with(&self, sites: &[usize]) -> Vec<Violation> {
+    pub(crate) async fn finish_with(&self, sites: &[usize]) -> Vec<Violation> {
         *self.shared.covered.lock() = sites.to_vec();
         self.finish().await
     }
 
     /// Reads all keys through all nodes of a cluster that has converged, and checks all reads.
-    pub async fn finish(&self) -> Vec<Violation> {
+    pub(crate) async fn finish(&self) -> Vec<Violation> {
         let (world, keys) =
             (&self.shared.world, Vec::from_iter(self.shared.stories.lock().keys().copied()));
         for key in keys {

@@ -24,7 +24,7 @@ impl Violation {
 
 /// The facts about one key.
 #[derive(Debug)]
-pub struct KeyEvidence {
+pub(crate) struct KeyEvidence {
     pub plan: KeyPlan,
     /// The requests for this key, in order, with their numbers.
     pub attempts: Vec<(usize, Attempt)>,
@@ -40,7 +40,7 @@ pub struct KeyEvidence {
 
 /// The guarantees that still hold under a run's faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Promises {
+pub(crate) struct Promises {
     /// Acknowledged means durable (`durability = sync`).
     pub is_durable: bool,
     /// One disk may lose acknowledged writes.
@@ -50,7 +50,7 @@ pub struct Promises {
 }
 
 impl Promises {
-    pub fn of(scenario: &Scenario) -> Self {
+    pub(crate) fn of(scenario: &Scenario) -> Self {
         Self {
             is_durable: scenario.is_durable(),
             may_lose_a_disk: scenario.loses_data(),
@@ -59,19 +59,19 @@ impl Promises {
     }
 
     /// Whether an acknowledged write must survive the run's faults. `reach` says how many replicas the write required.
-    pub fn keep(&self, reach: Reach) -> bool {
+    pub(crate) fn keep(&self, reach: Reach) -> bool {
         let outlives_a_disk = reach.required >= 2 && !reach.is_thin;
         self.is_durable && (!self.may_lose_a_disk || outlives_a_disk)
     }
 
     /// Whether quorum reads see acknowledged writes.
-    pub fn are_visible(&self) -> bool {
+    pub(crate) fn are_visible(&self) -> bool {
         self.is_durable && self.is_honest
     }
 }
 
 #[derive(Debug)]
-pub struct Evidence {
+pub(crate) struct Evidence {
     pub promises: Promises,
     /// In the order of the scenario's keys.
     pub keys: Vec<KeyEvidence>,
@@ -79,7 +79,7 @@ pub struct Evidence {
 
 impl Evidence {
     /// Groups the recorded history by key.
-    pub fn new(scenario: &Scenario, recorded: Recorded, mut keys: Vec<KeyEvidence>) -> Self {
+    pub(crate) fn new(scenario: &Scenario, recorded: Recorded, mut keys: Vec<KeyEvidence>) -> Self {
         if scenario.workload != crate::scenario::Workload::Listed {
             return Self { promises: Promises::of(scenario), keys: Vec::new() };
         }
@@ -95,7 +95,7 @@ impl Evidence {
 
 /// A write that was acknowledged.
 #[derive(Clone, Copy, Debug)]
-pub struct Acknowledged<'a> {
+pub(crate) struct Acknowledged<'a> {
     /// The number of the request.
     pub number: usize,
     pub attempt: &'a Attempt,
@@ -107,7 +107,7 @@ pub struct Acknowledged<'a> {
 
 /// A successful read.
 #[derive(Clone, Copy, Debug)]
-pub struct Answered<'a> {
+pub(crate) struct Answered<'a> {
     /// The number of the request.
     pub number: usize,
     pub attempt: &'a Attempt,
@@ -122,12 +122,12 @@ pub struct Answered<'a> {
 
 impl KeyEvidence {
     /// `bucket/name`.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("{}/{}", self.plan.bucket, self.plan.name)
     }
 
     /// The acknowledged writes, in the order in which they began.
-    pub fn acknowledged(&self) -> impl Iterator<Item = Acknowledged<'_>> {
+    pub(crate) fn acknowledged(&self) -> impl Iterator<Item = Acknowledged<'_>> {
         self.attempts.iter().filter_map(|(number, attempt)| match attempt.outcome {
             ClientOutcome::Written { dot, reach, is_named, .. } => {
                 Some(Acknowledged { number: *number, attempt, dot, reach, is_named })
@@ -137,7 +137,7 @@ impl KeyEvidence {
     }
 
     /// The successful reads, in the order in which they began.
-    pub fn answered(&self) -> impl Iterator<Item = Answered<'_>> {
+    pub(crate) fn answered(&self) -> impl Iterator<Item = Answered<'_>> {
         self.attempts.iter().filter_map(|(number, attempt)| match &attempt.outcome {
             ClientOutcome::Read { shown, context, clock_ms, reach } => {
                 let (number, clock_ms, reach) = (*number, *clock_ms, *reach);
@@ -148,13 +148,13 @@ impl KeyEvidence {
     }
 
     /// Whether the key may have only one replica, in a run that may lose a disk.
-    pub fn is_thin(&self) -> bool {
+    pub(crate) fn is_thin(&self) -> bool {
         let of_writes = self.acknowledged().map(|write| write.reach);
         of_writes.chain(self.answered().map(|read| read.reach)).any(|reach| reach.is_thin)
     }
 
     /// The context that the client sent with a minted write.
-    pub fn claim(&self, mint: &Mint) -> Option<&Claim> {
+    pub(crate) fn claim(&self, mint: &Mint) -> Option<&Claim> {
         let at = self.attempts.binary_search_by_key(&mint.attempt, |(number, _)| *number).ok()?;
         match &self.attempts[at].1.request {
             Request::Write { claim, .. } => Some(claim),
@@ -163,7 +163,7 @@ impl KeyEvidence {
     }
 
     /// Whether `mint` may replace `dot`, which requires that its writer had seen that version.
-    pub fn may_replace(&self, mint: &Mint, dot: Dot) -> bool {
+    pub(crate) fn may_replace(&self, mint: &Mint, dot: Dot) -> bool {
         if !mint.seen.contains(dot) || dot == mint.dot {
             return false;
         }
@@ -183,7 +183,7 @@ impl KeyEvidence {
     }
 
     /// Returns `context` plus all purged dots. The checks treat purged versions as seen by every client.
-    pub fn settled(&self, context: &Context) -> Context {
+    pub(crate) fn settled(&self, context: &Context) -> Context {
         let mut settled = context.clone();
         settled.join(&self.purged);
         settled
@@ -191,26 +191,26 @@ impl KeyEvidence {
 
     /// Whether a read may collapse two versions into one: they have the same value, or each is a tombstone or may have
     /// expired.
-    pub fn are_twins(&self, a: Dot, b: Dot) -> bool {
+    pub(crate) fn are_twins(&self, a: Dot, b: Dot) -> bool {
         let value = |dot| self.versions.get(&dot).map(|version| version.value);
         let are_deleted = self.may_be_deleted(a) && self.may_be_deleted(b);
         are_deleted || (value(a).is_some() && value(a) == value(b))
     }
 
     /// The versions that other attempts of the same write created.
-    pub fn other_attempts(&self, dot: Dot) -> impl Iterator<Item = Dot> {
+    pub(crate) fn other_attempts(&self, dot: Dot) -> impl Iterator<Item = Dot> {
         let value = self.versions.get(&dot).and_then(|version| version.value);
         let same = self.versions.iter().filter(move |(_, it)| value.is_some() && it.value == value);
         same.map(|(other, _)| *other).filter(move |other| *other != dot)
     }
 
     /// Whether a read may have shown a version as deleted: it is a tombstone, or expires.
-    pub fn may_be_deleted(&self, dot: Dot) -> bool {
+    pub(crate) fn may_be_deleted(&self, dot: Dot) -> bool {
         self.versions.get(&dot).is_some_and(SeenVersion::may_be_deleted)
     }
 
     /// Formats the key's history for a report. `about` selects the requests to show.
-    pub fn story(&self, about: impl Fn(usize, &Attempt) -> bool) -> String {
+    pub(crate) fn story(&self, about: impl Fn(usize, &Attempt) -> bool) -> String {
         let mut lines = vec![format!("history of {}:", self.name())];
         for (number, attempt) in &self.attempts {
             if about(*number, attempt) {

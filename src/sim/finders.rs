@@ -34,7 +34,7 @@ const READERS: u64 = 3;
 /// The key that the index with a prefix covers.
 const PREFIXED_KEY: usize = 1;
 
-pub struct Finders {
+pub(crate) struct Finders {
     shared: Arc<Shared>,
     running: Vec<JoinHandle<()>>,
 }
@@ -70,7 +70,7 @@ fn numbers_in(shown: &Shown) -> Vec<usize> {
 
 impl Finders {
     /// Starts the clients, if the scenario has any.
-    pub fn start(world: &Arc<World>) -> Self {
+    pub(crate) fn start(world: &Arc<World>) -> Self {
         let keys = world.scenario.keys.len();
         let shared = Arc::new(Shared {
             world: Arc::clone(world),
@@ -89,7 +89,7 @@ impl Finders {
     }
 
     /// Waits until all clients have stopped.
-    pub async fn stop(&mut self) {
+    pub(crate) async fn stop(&mut self) {
         self.shared.is_over.store(true, Ordering::Relaxed);
         for client in self.running.drain(..) {
             client.await.expect("a client does not panic");
@@ -97,12 +97,12 @@ impl Finders {
     }
 
     /// How many queries were read to their end.
-    pub fn queries(&self) -> usize {
+    pub(crate) fn queries(&self) -> usize {
         self.shared.queries.lock().len()
     }
 
     /// Checks all queries, and the index rows. The cluster must have converged.
-    pub async fn finish(&self) -> Vec<Violation> {
+    pub(crate) async fn finish(&self) -> Vec<Violation> {
         let (shared, mut violations) = (&self.shared, Vec::new());
         if shared.world.scenario.workload != Workload::Finders {
             return violations;

@@ -13,15 +13,15 @@ use starling_types::{KeyPath, RequestId};
 
 /// A unique logical timestamp. It orders all requests and responses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Moment(u64);
+pub(crate) struct Moment(u64);
 
 /// Identifies a written value. It is the request number of the write's first attempt, and is embedded in the value's
 /// body. Retries use the same id. Deletes have no id.
-pub type ValueId = usize;
+pub(crate) type ValueId = usize;
 
 /// The versions of a key that a client had seen when it got its context token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Known {
+pub(crate) struct Known {
     pub dots: Vec<Dot>,
     /// The values that the client saw, with `None` for a tombstone. All versions with one of these values count as
     /// seen.
@@ -32,7 +32,7 @@ pub struct Known {
 
 /// The context that a client sent with a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Claim {
+pub(crate) enum Claim {
     /// The write had no context. The coordinator reads the key first, and the write replaces the versions that it
     /// finds.
     OwnRead,
@@ -46,14 +46,14 @@ pub enum Claim {
 
 impl Claim {
     /// Whether the write has no context, so that the coordinator reads the key first.
-    pub const fn is_blind(&self) -> bool {
+    pub(crate) const fn is_blind(&self) -> bool {
         matches!(self, Self::OwnRead | Self::Etag(_))
     }
 }
 
 /// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Request {
+pub(crate) enum Request {
     Read,
     /// A list of the key's bucket.
     List,
@@ -69,7 +69,7 @@ pub enum Request {
 
 /// The number of replicas that an operation required, and the total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reach {
+pub(crate) struct Reach {
     /// R or W.
     pub required: u8,
     /// The replicas that had responded, according to the response.
@@ -84,7 +84,7 @@ pub struct Reach {
 
 impl Reach {
     /// Whether two operations on one key must have shared a replica.
-    pub fn meets(self, other: Self) -> bool {
+    pub(crate) fn meets(self, other: Self) -> bool {
         if self.n != other.n {
             return self.is_quorum() && other.is_quorum();
         }
@@ -92,19 +92,19 @@ impl Reach {
     }
 
     /// Whether the operation required all replicas.
-    pub fn is_all(self) -> bool {
+    pub(crate) fn is_all(self) -> bool {
         self.is_strict && self.required == self.n
     }
 
     /// Whether the operation required a majority of the replicas.
-    pub fn is_quorum(self) -> bool {
+    pub(crate) fn is_quorum(self) -> bool {
         self.is_strict && self.required > self.n / 2
     }
 }
 
 /// The outcome of a request, as the client saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClientOutcome {
+pub(crate) enum ClientOutcome {
     /// No response has arrived. A write may still have been applied.
     Unknown,
     /// A successful read.
@@ -142,7 +142,7 @@ pub enum ClientOutcome {
 
 /// One request of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Attempt {
+pub(crate) struct Attempt {
     pub client: usize,
     /// An index into the scenario's keys.
     pub key: usize,
@@ -155,7 +155,7 @@ pub struct Attempt {
 
 /// A new version, as the replica that minted it saw it.
 #[derive(Clone, Debug)]
-pub struct Mint {
+pub(crate) struct Mint {
     /// The number of the minting node, from 0.
     pub node: usize,
     /// The number of the request that caused the mint.
@@ -167,12 +167,12 @@ pub struct Mint {
 
 /// The ordered history of a run. Clones share the same data.
 #[derive(Clone, Default)]
-pub struct History {
+pub(crate) struct History {
     state: Arc<Mutex<Recorded>>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Recorded {
+pub(crate) struct Recorded {
     pub attempts: Vec<Attempt>,
     pub mints: Vec<Mint>,
     /// The record's context for each read whose response is still in flight, by attempt.
@@ -185,7 +185,7 @@ pub struct Recorded {
 
 impl Recorded {
     /// Counts the reads and writes that have succeeded.
-    pub fn succeeded(&self) -> usize {
+    pub(crate) fn succeeded(&self) -> usize {
         let has_succeeded = |attempt: &&Attempt| {
             matches!(attempt.outcome, ClientOutcome::Read { .. } | ClientOutcome::Written { .. })
         };
@@ -206,7 +206,7 @@ impl Recorded {
 
 impl History {
     /// Records that a request begins; returns its number.
-    pub fn begin(&self, client: usize, key: usize, request: Request) -> usize {
+    pub(crate) fn begin(&self, client: usize, key: usize, request: Request) -> usize {
         let mut state = self.state.lock();
         let begun = state.now();
         let outcome = ClientOutcome::Unknown;
@@ -215,12 +215,12 @@ impl History {
     }
 
     /// The number that the next request will have.
-    pub fn next_number(&self) -> usize {
+    pub(crate) fn next_number(&self) -> usize {
         self.state.lock().attempts.len()
     }
 
     /// Records the outcome of a request.
-    pub fn end(&self, number: usize, outcome: ClientOutcome) {
+    pub(crate) fn end(&self, number: usize, outcome: ClientOutcome) {
         let mut state = self.state.lock();
         let ended = state.now();
         let attempt = &mut state.attempts[number];
@@ -230,12 +230,12 @@ impl History {
 
     /// Records that attempt `number` belongs to a batch. `first` is the batch's first attempt, from which the batch's
     /// request id is derived.
-    pub fn add_to_batch(&self, first: usize, path: KeyPath, number: usize) {
+    pub(crate) fn add_to_batch(&self, first: usize, path: KeyPath, number: usize) {
         self.state.lock().batches.insert((first, path), number);
     }
 
     /// Records a version that a replica minted.
-    pub fn mint(&self, node: usize, write: &MintedWrite) {
+    pub(crate) fn mint(&self, node: usize, write: &MintedWrite) {
         let mut state = self.state.lock();
         let MintedWrite { request_id, path, dot, seen } = write;
         let attempt = state.attempt(request_id, path);
@@ -243,17 +243,17 @@ impl History {
     }
 
     /// Forgets a version that was refused before it was stored anywhere.
-    pub fn discard(&self, dot: Dot) {
+    pub(crate) fn discard(&self, dot: Dot) {
         self.state.lock().mints.retain(|mint| mint.dot != dot);
     }
 
     /// Whether the write that made the version `new` had seen the version `old`.
-    pub fn has_replaced(&self, new: Dot, old: Dot) -> bool {
+    pub(crate) fn has_replaced(&self, new: Dot, old: Dot) -> bool {
         self.state.lock().mints.iter().any(|mint| mint.dot == new && mint.seen.contains(old))
     }
 
     /// Stores the context of the record that a node returns for a read.
-    pub fn show(&self, request_id: &RequestId, path: &KeyPath, seen: &Context) {
+    pub(crate) fn show(&self, request_id: &RequestId, path: &KeyPath, seen: &Context) {
         let mut state = self.state.lock();
         let attempt = state.attempt(request_id, path);
         state.seen.insert(attempt, seen.clone());
@@ -263,25 +263,25 @@ impl History {
     ///
     /// # Panics
     /// If no node has responded to the read.
-    pub fn take_seen(&self, number: usize) -> Context {
+    pub(crate) fn take_seen(&self, number: usize) -> Context {
         self.state.lock().seen.remove(&number).expect("nodes report every successful read")
     }
 
     /// Returns a client's requests with their numbers, starting at request number `first`.
-    pub fn attempts_of(&self, client: usize, first: usize) -> Vec<(usize, Attempt)> {
+    pub(crate) fn attempts_of(&self, client: usize, first: usize) -> Vec<(usize, Attempt)> {
         let state = self.state.lock();
         let later = (first..).zip(state.attempts[first..].iter().cloned());
         later.filter(|(_, attempt)| attempt.client == client).collect()
     }
 
     /// A snapshot of the history.
-    pub fn recorded(&self) -> Recorded {
+    pub(crate) fn recorded(&self) -> Recorded {
         self.state.lock().clone()
     }
 }
 
 /// The request id of an attempt.
-pub fn request_id(attempt: usize) -> RequestId {
+pub(crate) fn request_id(attempt: usize) -> RequestId {
     RequestId::from_random(attempt as u128)
 }
 
@@ -291,7 +291,7 @@ fn attempt_of(id: &RequestId) -> usize {
 }
 
 /// Parses the number at the start of a value. Returns `None` for a tombstone, a document or JSON.
-pub fn value_id(version: &Version) -> Option<ValueId> {
+pub(crate) fn value_id(version: &Version) -> Option<ValueId> {
     let is_numbered =
         |body: &&Bytes| !body.starts_with(b"{") && DocumentState::decode(body).is_err();
     let body = version.value().map(|value| &value.body).filter(is_numbered)?;

@@ -13,7 +13,7 @@ use tracing_subscriber::{Layer, Registry};
 use super::trace::Trace;
 
 /// A `tracing` layer that writes each event to the trace, labelled with the node that logged it.
-pub struct TraceLog {
+pub(crate) struct TraceLog {
     /// With `None`, events are discarded.
     trace: Option<Trace>,
 }
@@ -24,7 +24,7 @@ struct NodeName(String);
 impl TraceLog {
     /// Captures this thread's log until the guard is dropped. Every run must call this, even without a trace: see
     /// [`Self::register_callsite`].
-    pub fn install(trace: Option<Trace>) -> DefaultGuard {
+    pub(crate) fn install(trace: Option<Trace>) -> DefaultGuard {
         let layer = Self { trace };
         tracing::subscriber::set_default(Registry::default().with(layer))
     }

@@ -28,7 +28,7 @@ use starling_types::{KeyPath, NodeId, Release};
 
 /// A wall clock with an offset, drift and jumps.
 #[derive(Debug)]
-pub struct SimClock {
+pub(crate) struct SimClock {
     begun: Instant,
     offset_ms: AtomicI64,
     drift_ppm: i64,
@@ -40,13 +40,13 @@ impl SimClock {
     }
 
     /// Sets the clock to the correct time.
-    pub fn set_right(&self) {
+    pub(crate) fn set_right(&self) {
         let elapsed = self.begun.elapsed().as_millis() as i64;
         self.offset_ms.store(-(elapsed * self.drift_ppm / 1_000_000), Ordering::Relaxed);
     }
 
     /// Moves the clock permanently.
-    pub fn jump(&self, by_ms: i64) {
+    pub(crate) fn jump(&self, by_ms: i64) {
         self.offset_ms.fetch_add(by_ms, Ordering::Relaxed);
     }
 }
@@ -66,7 +66,7 @@ impl Clock for SimClock {
 
 /// A running node process and its resources.
 #[derive(Clone)]
-pub struct Running {
+pub(crate) struct Running {
     pub process: Process,
     /// Set once the directory is open.
     node: Arc<OnceLock<Arc<Node>>>,
@@ -80,12 +80,12 @@ pub struct Running {
 
 impl Running {
     /// The node, once it has opened its directory.
-    pub fn node(&self) -> Option<Arc<Node>> {
+    pub(crate) fn node(&self) -> Option<Arc<Node>> {
         self.node.get().cloned()
     }
 
     /// The node, if it takes requests.
-    pub fn serving(&self) -> Option<Arc<Node>> {
+    pub(crate) fn serving(&self) -> Option<Arc<Node>> {
         self.node().filter(|node| *node.phase().borrow() == Phase::Serving)
     }
 }
@@ -118,7 +118,7 @@ impl Handler for Inbox {
     }
 }
 
-pub struct Machine {
+pub(crate) struct Machine {
     /// Starts at 0.
     pub number: usize,
     /// `node-1` for number 0.
@@ -156,13 +156,13 @@ struct MachineState {
 const LOST_HISTORY: &str = "lost-history";
 
 /// Called for every batch that is queued on a machine's disk. The first argument is the machine's number.
-pub type MachineWitness = Arc<dyn Fn(usize, &Batch) + Send + Sync>;
+pub(crate) type MachineWitness = Arc<dyn Fn(usize, &Batch) + Send + Sync>;
 
 /// Called when a node claims to have stored a hint for a replica that missed a write.
-pub type KeptWitness = Arc<dyn Fn(usize, &NodeId, &KeyPath, Dot) + Send + Sync>;
+pub(crate) type KeptWitness = Arc<dyn Fn(usize, &NodeId, &KeyPath, Dot) + Send + Sync>;
 
 /// The state and settings that all machines share.
-pub struct Common {
+pub(crate) struct Common {
     pub network: LoopbackNetwork,
     /// The transport to other sites, if the run has any.
     pub sites: Option<Arc<dyn SiteTransport>>,
@@ -189,7 +189,7 @@ pub struct Common {
 
 impl Machine {
     /// Creates a machine that is switched off and has an empty disk.
-    pub fn new(number: usize, address: PeerAddress, clock: (i64, i64)) -> Self {
+    pub(crate) fn new(number: usize, address: PeerAddress, clock: (i64, i64)) -> Self {
         let state = MachineState {
             address,
             running: None,
@@ -215,7 +215,7 @@ impl Machine {
 
     /// Sets the time of the machine's upgrade. A process that starts before `ms` runs the previous release, and a
     /// later one runs the current release.
-    pub fn upgraded_at(self, ms: u64) -> Self {
+    pub(crate) fn upgraded_at(self, ms: u64) -> Self {
         Self { upgraded_at: Duration::from_millis(ms), ..self }
     }
 
@@ -225,7 +225,7 @@ impl Machine {
     }
 
     /// Creates another machine with a copy of the synced data on this disk. Returns `None` if this machine is off.
-    pub fn copied(&self, address: PeerAddress) -> Option<Self> {
+    pub(crate) fn copied(&self, address: PeerAddress) -> Option<Self> {
         let disk = self.running()?.disk.memory().crash();
         let copy = Self::new(self.number, address, (0, 0));
         let mut state = copy.state.lock();
@@ -237,56 +237,56 @@ impl Machine {
     }
 
     /// The peer address.
-    pub fn address(&self) -> PeerAddress {
+    pub(crate) fn address(&self) -> PeerAddress {
         self.state.lock().address.clone()
     }
 
     /// Changes the address. The machine must be off.
-    pub fn move_to(&self, address: PeerAddress) {
+    pub(crate) fn move_to(&self, address: PeerAddress) {
         self.state.lock().address = address;
     }
 
     /// Copies the data that would survive a power cut.
-    pub fn snapshot(&self) -> MemoryStore {
+    pub(crate) fn snapshot(&self) -> MemoryStore {
         let state = self.state.lock();
         state.running.as_ref().map_or(&state.disk, |running| running.disk.memory()).crash()
     }
 
     /// Detaches the process, which keeps running at the current address. The machine is left off and without a disk.
-    pub fn abandon(&self) -> Option<Running> {
+    pub(crate) fn abandon(&self) -> Option<Running> {
         let running = self.state.lock().running.take()?;
         running.is_abandoned.store(true, Ordering::Relaxed);
         Some(running)
     }
 
-    pub fn running(&self) -> Option<Running> {
+    pub(crate) fn running(&self) -> Option<Running> {
         self.state.lock().running.clone()
     }
 
     /// The time by which values expire on the node, in ms since 1970. The other nodes may have outvoted its clock.
-    pub fn time_ms(&self) -> u64 {
+    pub(crate) fn time_ms(&self) -> u64 {
         let node = self.running().and_then(|running| running.node());
         node.map_or_else(|| self.clock.wall_ms(), |node| node.expiry_time_ms())
     }
 
     /// The reason, if the machine is permanently out of service.
-    pub fn retired(&self) -> Option<String> {
+    pub(crate) fn retired(&self) -> Option<String> {
         self.state.lock().retired.clone()
     }
 
     /// Counts the lost-history alarms of all processes of this machine.
-    pub fn losses(&self) -> u64 {
+    pub(crate) fn losses(&self) -> u64 {
         let state = self.state.lock();
         let now = state.running.as_ref().map_or(0, |r| r.metrics.alarms(LOST_HISTORY));
         state.losses + now
     }
 
     /// Takes the machine out of service permanently.
-    pub fn retire(&self, why: &str) {
+    pub(crate) fn retire(&self, why: &str) {
         self.state.lock().retired.get_or_insert_with(|| why.to_owned());
     }
 
-    pub fn set_disk_faults(&self, change: impl FnOnce(&mut DiskFaults)) {
+    pub(crate) fn set_disk_faults(&self, change: impl FnOnce(&mut DiskFaults)) {
         let mut state = self.state.lock();
         change(&mut state.faults);
         if let Some(running) = &state.running {
@@ -295,7 +295,7 @@ impl Machine {
     }
 
     /// Empties the disk; the next start fetches all data from the peers.
-    pub fn rebuild_at_next_start(&self) {
+    pub(crate) fn rebuild_at_next_start(&self) {
         let mut state = self.state.lock();
         let mut identity = state.disk.entries(Space::Meta);
         identity.retain(|(key, _)| {
@@ -317,18 +317,18 @@ impl Machine {
     }
 
     /// Makes the store report a truncated log at the next start.
-    pub fn cut_log_at_next_start(&self) {
+    pub(crate) fn cut_log_at_next_start(&self) {
         self.state.lock().has_lost_data = true;
     }
 
     /// Makes the store report at the next start that it has replaced a damaged file of this space.
-    pub fn doubt_at_next_start(&self, space: Space) {
+    pub(crate) fn doubt_at_next_start(&self, space: Space) {
         let (first, last) = (Bytes::new(), Bytes::from_static(&[0xff; 16]));
         self.state.lock().doubts.push(Doubtful { space, first, last });
     }
 
     /// Calls `work` with the disk. The machine must be off.
-    pub fn with_disk_at_rest<T>(&self, work: impl FnOnce(&mut MemoryStore) -> T) -> T {
+    pub(crate) fn with_disk_at_rest<T>(&self, work: impl FnOnce(&mut MemoryStore) -> T) -> T {
         work(&mut self.state.lock().disk)
     }
 
@@ -336,7 +336,11 @@ impl Machine {
     ///
     /// # Errors
     /// [`StartError`]; the process has ended then.
-    pub async fn start(&self, settings: Settings, common: &Common) -> Result<(), StartError> {
+    pub(crate) async fn start(
+        &self,
+        settings: Settings,
+        common: &Common,
+    ) -> Result<(), StartError> {
         let Some((running, seams)) = self.switch_on(&settings, common) else { return Ok(()) };
         let (slot, process) = (Arc::clone(&running.node), running.process.clone());
         let starting = async move {
@@ -465,7 +469,7 @@ impl Machine {
     }
 
     /// Kills the process. Returns false if none was running.
-    pub fn end(&self, ending: Ending, common: &Common) -> bool {
+    pub(crate) fn end(&self, ending: Ending, common: &Common) -> bool {
         let Some(running) = self.state.lock().running.take() else { return false };
         running.process.kill();
         common.network.detach(&self.address());
@@ -476,7 +480,7 @@ impl Machine {
     }
 
     /// Stops the node cleanly. Returns false if it was not serving.
-    pub async fn stop(&self, common: &Common) -> bool {
+    pub(crate) async fn stop(&self, common: &Common) -> bool {
         let Some(running) = self.running() else { return false };
         let Some(node) = running.serving() else { return false };
         let stopping = tokio::spawn(running.process.run(async move { node.stop().await }));

@@ -20,7 +20,7 @@ use starling_storage::{MemoryStore, Space};
 const REPLACED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Injects all selected faults, and returns when the last one has ended.
-pub async fn run(world: Arc<World>) {
+pub(crate) async fn run(world: Arc<World>) {
     let planned = world.scenario.faults.iter().enumerate();
     let planned = planned.filter(|(number, _)| world.only.has_fault(*number));
     let made = planned

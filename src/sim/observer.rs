@@ -16,7 +16,7 @@ use starling_types::{KeyPath, NodeId};
 
 /// A version that reached some disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SeenVersion {
+pub(crate) struct SeenVersion {
     /// `None` for a tombstone.
     pub value: Option<ValueId>,
     /// The expiry, in ms since 1970, or 0 for none.
@@ -28,16 +28,16 @@ pub struct SeenVersion {
 
 impl SeenVersion {
     /// Whether a read may have shown this version as deleted.
-    pub fn may_be_deleted(&self) -> bool {
+    pub(crate) fn may_be_deleted(&self) -> bool {
         self.value.is_none() || self.expires_ms > 0
     }
 }
 
 /// Versions by key and dot.
-pub type SeenVersions = BTreeMap<KeyPath, BTreeMap<Dot, SeenVersion>>;
+pub(crate) type SeenVersions = BTreeMap<KeyPath, BTreeMap<Dot, SeenVersion>>;
 
 #[derive(Debug, Default)]
-pub struct Observer {
+pub(crate) struct Observer {
     state: Mutex<ObserverState>,
 }
 
@@ -75,7 +75,7 @@ struct ObserverState {
 
 impl Observer {
     /// Records a batch that was queued on a machine's disk.
-    pub fn saw(&self, node: usize, batch: &Batch) {
+    pub(crate) fn saw(&self, node: usize, batch: &Batch) {
         let mut state = self.state.lock();
         state.batches += u64::from(!batch.is_empty());
         let deletes_row =
@@ -121,22 +121,22 @@ impl Observer {
     }
 
     /// Every version that ever reached a disk.
-    pub fn versions(&self) -> SeenVersions {
+    pub(crate) fn versions(&self) -> SeenVersions {
         self.state.lock().versions.clone()
     }
 
     /// Every persisted cluster state, each with one node that persisted it.
-    pub fn states(&self) -> Vec<(Bytes, usize)> {
+    pub(crate) fn states(&self) -> Vec<(Bytes, usize)> {
         self.state.lock().states.iter().map(|(state, node)| (state.clone(), *node)).collect()
     }
 
     /// The latest state that was persisted anywhere.
-    pub fn latest_state(&self) -> Option<ClusterState> {
+    pub(crate) fn latest_state(&self) -> Option<ClusterState> {
         self.state.lock().latest.clone()
     }
 
     /// Forgets the cluster states that a rollback of all disks to these snapshots undoes.
-    pub fn roll_back(&self, snapshots: &[MemoryStore]) {
+    pub(crate) fn roll_back(&self, snapshots: &[MemoryStore]) {
         let state = &mut *self.state.lock();
         (state.states, state.latest) = <_>::default();
         for (node, disk) in snapshots.iter().enumerate() {
@@ -151,32 +151,32 @@ impl Observer {
     }
 
     /// How many machines have persisted a cluster state.
-    pub fn formed(&self) -> usize {
+    pub(crate) fn formed(&self) -> usize {
         self.state.lock().formed.len()
     }
 
     /// Counts the batches of all machines that a sweep of indexes may have written.
-    pub fn sweep_batches(&self) -> u64 {
+    pub(crate) fn sweep_batches(&self) -> u64 {
         self.state.lock().sweep_batches
     }
 
     /// Counts the batches queued on a machine's disk, except empty ones and updates of change lists.
-    pub fn batches_of(&self, node: usize) -> u64 {
+    pub(crate) fn batches_of(&self, node: usize) -> u64 {
         self.state.lock().by_node.get(&node).copied().unwrap_or_default()
     }
 
     /// The purged dots, by key.
-    pub fn purged(&self) -> BTreeMap<KeyPath, Context> {
+    pub(crate) fn purged(&self) -> BTreeMap<KeyPath, Context> {
         self.state.lock().purged.clone()
     }
 
     /// Values that reached a disk after they had been purged.
-    pub fn risen(&self) -> Vec<String> {
+    pub(crate) fn risen(&self) -> Vec<String> {
         self.state.lock().risen.clone()
     }
 
     /// Checks a node's claim that it has stored a hint for a replica that missed a write.
-    pub fn untaken(&self, node: usize, target: &NodeId, path: &KeyPath, dot: Dot) {
+    pub(crate) fn untaken(&self, node: usize, target: &NodeId, path: &KeyPath, dot: Dot) {
         let mut state = self.state.lock();
         let arrival = state.arrivals.get(&(node, dot)).copied();
         let hint = state.hints.get(&(node, target.clone(), path.clone())).copied();
@@ -187,23 +187,23 @@ impl Observer {
     }
 
     /// Hints that a node claimed to have stored, but had not.
-    pub fn skipped_hints(&self) -> Vec<String> {
+    pub(crate) fn skipped_hints(&self) -> Vec<String> {
         self.state.lock().skipped_hints.clone()
     }
 
     /// Records that two processes were allowed to run on the same data directory, or that a lone process was stopped as
     /// a duplicate.
-    pub fn miscounted(&self, text: String) {
+    pub(crate) fn miscounted(&self, text: String) {
         self.state.lock().miscounted_processes.push(text);
     }
 
     /// The reports from [`Self::miscounted`].
-    pub fn miscounted_processes(&self) -> Vec<String> {
+    pub(crate) fn miscounted_processes(&self) -> Vec<String> {
         self.state.lock().miscounted_processes.clone()
     }
 
     /// Reports of dots that were seen with two different values.
-    pub fn contradictions(&self) -> Vec<String> {
+    pub(crate) fn contradictions(&self) -> Vec<String> {
         self.state.lock().contradictions.clone()
     }
 }

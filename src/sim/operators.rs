@@ -25,7 +25,7 @@ const FEWEST: usize = 3;
 const ASKS_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// Runs the planned actions at their scheduled times.
-pub async fn run(world: Arc<World>) {
+pub(crate) async fn run(world: Arc<World>) {
     let planned = world.scenario.operators.iter().enumerate();
     let planned = planned.filter(|(number, _)| world.only.has_action(*number));
     let planned = planned.map(|(_, planned)| *planned);
@@ -143,20 +143,20 @@ fn asked(world: &World, first: usize) -> Option<(Running, Arc<Node>)> {
 }
 
 /// An operator who helps a stuck cluster: see [`Helper::look`].
-pub struct Helper {
+pub(crate) struct Helper {
     /// The transition's first epoch and current phase, and the time when that phase was first seen.
     seen: Option<(Option<(Epoch, TransitionPhase)>, Instant)>,
     waiting_since: Option<Instant>,
 }
 
 impl Helper {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { seen: None, waiting_since: None }
     }
 
     /// Aborts a stuck transition, such as one that needs a lost disk. Also makes a node that has lost its disk rejoin
     /// under its old name, accepting the loss of any data that only this node held.
-    pub async fn look(&mut self, world: &Arc<World>) {
+    pub(crate) async fn look(&mut self, world: &Arc<World>) {
         let Some((running, node)) = asked(world, 0) else { return };
         let Some(state) = node.cluster_state() else { return };
         let step = state.transition.as_ref().map(|it| (it.begun, it.phase));

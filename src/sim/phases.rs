@@ -36,7 +36,7 @@ const RECOVERED_WITHIN: Duration = Duration::from_secs(180);
 const REPAIRED_WITHIN: Duration = Duration::from_secs(90);
 
 /// The time limit for purging deletions once replicas are equal. Allows for wall clocks that were off by minutes.
-pub const PURGED_WITHIN: Duration = Duration::from_secs(600);
+pub(crate) const PURGED_WITHIN: Duration = Duration::from_secs(600);
 
 /// A key that is still in quarantine after this long is assumed to have no intact copy.
 const LOSS_ACCEPTED_AFTER: Duration = Duration::from_secs(45);
@@ -45,7 +45,7 @@ const LOSS_ACCEPTED_AFTER: Duration = Duration::from_secs(45);
 const QUIET_FOR: Duration = Duration::from_secs(12);
 
 /// The longest that any operation may take.
-pub const LONGEST_OPERATION: Duration = Duration::from_secs(6);
+pub(crate) const LONGEST_OPERATION: Duration = Duration::from_secs(6);
 
 /// The time limit for all clients to finish after the faults end.
 const CLIENTS_DONE_WITHIN: Duration = Duration::from_secs(300);
@@ -56,7 +56,7 @@ const BOUNDED: &str = "P11 bounded";
 const NO_FALSE_ALARM: &str = "no false alarm";
 
 /// Plays a whole scenario. Returns the violations found during the run, and the final state of the keys.
-pub async fn play(
+pub(crate) async fn play(
     world: &Arc<World>,
     editors: &mut Editors,
     finders: &mut Finders,
@@ -117,7 +117,7 @@ fn false_alarms(world: &World, violations: &mut Vec<Violation>) {
 }
 
 /// Ends all faults.
-pub fn calm(world: &World) {
+pub(crate) fn calm(world: &World) {
     let network = &world.common.network;
     network.heal_all();
     network.set_climate(Weather::FAIR.link());
@@ -131,13 +131,13 @@ pub fn calm(world: &World) {
 }
 
 /// Waits until all nodes serve, and the ring no longer changes.
-pub async fn recovered(world: &Arc<World>) -> Result<(), Violation> {
+pub(crate) async fn recovered(world: &Arc<World>) -> Result<(), Violation> {
     recover(world).await.map_err(|text| Violation::new(CONVERGES, text))
 }
 
 /// Like `recovered`, but also waits until the replicas are equal. Does not wait for purges, which may depend on other
 /// sites.
-pub async fn repaired(world: &Arc<World>) -> Result<(), Violation> {
+pub(crate) async fn repaired(world: &Arc<World>) -> Result<(), Violation> {
     recovered(world).await?;
     equal_in_time(world).await.map_err(|text| Violation::new(CONVERGES, text))
 }
@@ -376,7 +376,7 @@ async fn purged(world: &World) {
 }
 
 /// P9: the hash trees match the records.
-pub async fn trees_are_right(world: &World, violations: &mut Vec<Violation>) {
+pub(crate) async fn trees_are_right(world: &World, violations: &mut Vec<Violation>) {
     for (number, node) in serving(world) {
         if let Some(wrong) = node.wrong_trees().await.first() {
             let text = format!("node-{}: {wrong}", number + 1);

@@ -27,13 +27,13 @@ use starling_node::operation::{Freshness, Get, Mutation, RequestOptions, Seen, S
 use starling_protocol::causality::{Content, Dot, Value};
 use starling_types::{KeyPath, Level, RequestId};
 
-pub const NAME: &str = "P19 sessions and bounds";
+pub(crate) const NAME: &str = "P19 sessions and bounds";
 
 /// A client starts a new session after this many failures in a row. The old session may be stuck, demanding a write
 /// that was lost with a disk.
 const MAX_FAILURES: u8 = 8;
 
-pub struct SessionClients {
+pub(crate) struct SessionClients {
     is_over: Arc<AtomicBool>,
     running: Vec<JoinHandle<Result<usize, Violation>>>,
     /// The number of checked reads. Set once the clients have stopped.
@@ -42,7 +42,7 @@ pub struct SessionClients {
 
 impl SessionClients {
     /// Starts a writer and a reader for each key, if the scenario has sessions.
-    pub fn start(world: &Arc<World>) -> Self {
+    pub(crate) fn start(world: &Arc<World>) -> Self {
         let (is_over, mut running) = (Arc::new(AtomicBool::new(false)), Vec::new());
         for key in
             (0..world.scenario.keys.len()).filter(|_| world.scenario.workload == Workload::Sessions)
@@ -65,7 +65,7 @@ impl SessionClients {
     }
 
     /// Stops the clients, and returns the violations that they found.
-    pub async fn stop(&mut self) -> Vec<Violation> {
+    pub(crate) async fn stop(&mut self) -> Vec<Violation> {
         self.is_over.store(true, Ordering::Relaxed);
         let mut violations = Vec::new();
         for client in self.running.drain(..) {
@@ -80,14 +80,14 @@ impl SessionClients {
 
 /// The freshness requirements of one request.
 #[derive(Clone, Debug)]
-pub struct AskedFreshness {
+pub(crate) struct AskedFreshness {
     pub token: Option<String>,
     pub bound_ms: Option<u32>,
 }
 
 impl AskedFreshness {
     /// Randomly chooses a session, a staleness bound, or both.
-    pub fn draw(token: Option<&str>, random: &mut StdRng) -> Self {
+    pub(crate) fn draw(token: Option<&str>, random: &mut StdRng) -> Self {
         let bound_ms =
             random.random_bool(0.5).then(|| [1, 300, 2_000, 6_000][random.random_range(0..4)]);
         let has_session = bound_ms.is_none() || random.random_bool(0.3);
@@ -95,13 +95,18 @@ impl AskedFreshness {
     }
 
     /// Writes that were acknowledged at quorum before this moment have to be seen.
-    pub fn horizon(&self) -> Option<Instant> {
+    pub(crate) fn horizon(&self) -> Option<Instant> {
         Instant::now().checked_sub(Duration::from_millis(self.bound_ms?.into()))
     }
 
     /// Builds the options of a request at level `one`, or with the staleness bound. Returns `None` if the node does not
     /// accept the session now.
-    pub fn terms(&self, node: &Arc<Node>, path: &KeyPath, id: u128) -> Option<RequestOptions> {
+    pub(crate) fn terms(
+        &self,
+        node: &Arc<Node>,
+        path: &KeyPath,
+        id: u128,
+    ) -> Option<RequestOptions> {
         let open = |token| node.open_session(token, &path.bucket, Some(&path.key)).map(Arc::new);
         let session = self.token.as_deref().map(open).transpose().ok()?;
         Some(RequestOptions {

@@ -21,7 +21,7 @@ pub enum Detail {
 
 /// The trace of one run. Clones share the same data.
 #[derive(Clone)]
-pub struct Trace {
+pub(crate) struct Trace {
     begun: Instant,
     detail: Detail,
     /// Empty in a run of one cluster.
@@ -48,34 +48,34 @@ pub struct Traced {
 
 impl Trace {
     /// Starts a trace at the current time.
-    pub fn new(detail: Detail) -> Self {
+    pub(crate) fn new(detail: Detail) -> Self {
         let state = TraceState { hash: Xxh3::new(), text: String::new(), events: 0 };
         Self { begun: Instant::now(), detail, site: "", state: Arc::new(Mutex::new(state)) }
     }
 
     /// The same trace, with a site's name before each event.
-    pub fn at_site(&self, site: &'static str) -> Self {
+    pub(crate) fn at_site(&self, site: &'static str) -> Self {
         Self { site, ..self.clone() }
     }
 
     /// Prefixes `who` with the site's name, if there is one.
-    pub fn label(&self, who: &str) -> String {
+    pub(crate) fn label(&self, who: &str) -> String {
         if self.site.is_empty() { who.to_owned() } else { format!("{}/{who}", self.site) }
     }
 
     /// Milliseconds of virtual time since the run began.
-    pub fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         self.begun.elapsed().as_millis() as u64
     }
 
     /// Records an event in the timeline.
-    pub fn note(&self, who: &str, what: &str) {
+    pub(crate) fn note(&self, who: &str, what: &str) {
         self.event(Detail::Timeline, who, what.as_bytes(), || what.to_owned());
     }
 
     /// An event that only [`Detail::Everything`] shows. `bytes` go into the hash; the text is made
     /// on demand.
-    pub fn fine(&self, who: &str, bytes: &[u8], text: impl FnOnce() -> String) {
+    pub(crate) fn fine(&self, who: &str, bytes: &[u8], text: impl FnOnce() -> String) {
         self.event(Detail::Everything, who, bytes, text);
     }
 
@@ -96,7 +96,7 @@ impl Trace {
     }
 
     /// A line of a log; shown in the timeline, and not part of the hash.
-    pub fn log(&self, who: &str, line: &str) {
+    pub(crate) fn log(&self, who: &str, line: &str) {
         if self.detail >= Detail::Timeline {
             let now = self.now_ms();
             let mut state = self.state.lock();
@@ -106,7 +106,7 @@ impl Trace {
     }
 
     /// Returns the trace so far, and clears the text buffer.
-    pub fn finish(&self) -> Traced {
+    pub(crate) fn finish(&self) -> Traced {
         let mut state = self.state.lock();
         let text = std::mem::take(&mut state.text);
         Traced { hash: state.hash.digest(), events: state.events, text }

@@ -47,13 +47,13 @@ impl Selection {
 }
 
 /// The parts of a run that several worlds can share.
-pub struct Surroundings {
+pub(crate) struct Surroundings {
     pub trace: Trace,
     pub history: History,
     pub sites: Option<Arc<dyn SiteTransport>>,
 }
 
-pub struct World {
+pub(crate) struct World {
     pub scenario: Scenario,
     /// The parts of the scenario to play.
     pub only: Selection,
@@ -71,7 +71,7 @@ pub struct World {
 
 impl World {
     /// A world in which nothing runs yet.
-    pub fn new(
+    pub(crate) fn new(
         scenario: Scenario,
         only: Selection,
         bug: Option<PlantedBug>,
@@ -82,7 +82,7 @@ impl World {
     }
 
     /// Like [`Self::new`], for one of several sites.
-    pub fn within(
+    pub(crate) fn within(
         scenario: Scenario,
         only: Selection,
         bug: Option<PlantedBug>,
@@ -123,27 +123,27 @@ impl World {
         })
     }
 
-    pub fn path(&self, key: usize) -> KeyPath {
+    pub(crate) fn path(&self, key: usize) -> KeyPath {
         self.paths[key].clone()
     }
 
-    pub fn kind(&self, key: usize) -> &KeyKind {
+    pub(crate) fn kind(&self, key: usize) -> &KeyKind {
         &self.scenario.keys[key].kind
     }
 
     /// A key's bucket and name.
-    pub fn key_name(&self, key: usize) -> String {
+    pub(crate) fn key_name(&self, key: usize) -> String {
         let plan = &self.scenario.keys[key];
         format!("{}/{}", plan.bucket, plan.name)
     }
 
     /// Writes a line about a client's attempt to the trace.
-    pub fn note(&self, client: usize, attempt: usize, what: &str) {
+    pub(crate) fn note(&self, client: usize, attempt: usize, what: &str) {
         self.common.trace.note(&format!("client{client}"), &format!("#{attempt} {what}"));
     }
 
     /// Sleeps between a client's steps. After `hurry`, pauses are 50 times shorter.
-    pub async fn pause(&self, pause: Duration) {
+    pub(crate) async fn pause(&self, pause: Duration) {
         let pause = match self.hurries.load(Ordering::Relaxed) {
             true => pause / 50,
             false => pause,
@@ -152,12 +152,12 @@ impl World {
     }
 
     /// Shortens the clients' pauses from now on.
-    pub fn hurry(&self) {
+    pub(crate) fn hurry(&self) {
         self.hurries.store(true, Ordering::Relaxed);
     }
 
     /// Switches all machines on, without waiting for their nodes.
-    pub fn power_on_all(self: &Arc<Self>) {
+    pub(crate) fn power_on_all(self: &Arc<Self>) {
         for number in 0..self.machines.len() {
             let world = Arc::clone(self);
             tokio::spawn(async move { world.power_on(number).await });
@@ -165,7 +165,7 @@ impl World {
     }
 
     /// Switches a machine on. Retries a start that fails because of the disk, as a supervisor would.
-    pub async fn power_on(&self, number: usize) {
+    pub(crate) async fn power_on(&self, number: usize) {
         let machine = &self.machines[number];
         for _ in 0..30 {
             self.common.trace.note(&machine.name, "starts");
@@ -192,7 +192,7 @@ impl World {
     }
 
     /// The machines of the cluster's nodes, whether they serve now or not.
-    pub fn in_service(&self) -> impl Iterator<Item = &Arc<Machine>> {
+    pub(crate) fn in_service(&self) -> impl Iterator<Item = &Arc<Machine>> {
         let state = self.observer.latest_state();
         let is_listed = move |number: usize| match &state {
             Some(state) => {
@@ -207,11 +207,11 @@ impl World {
     }
 
     /// Whether a machine belongs to one of the cluster's nodes.
-    pub fn is_in_service(&self, number: usize) -> bool {
+    pub(crate) fn is_in_service(&self, number: usize) -> bool {
         self.in_service().any(|machine| machine.number == number)
     }
 
-    pub fn settings(&self, number: usize) -> Settings {
+    pub(crate) fn settings(&self, number: usize) -> Settings {
         let mut settings = self.template.clone();
         settings.id = node_id(number);
         settings.advertise_peer = self.machines[number].address();
@@ -225,16 +225,16 @@ impl World {
     }
 }
 
-pub fn node_id(number: usize) -> NodeId {
+pub(crate) fn node_id(number: usize) -> NodeId {
     NodeId::new(&format!("node-{}", number + 1)).expect("a valid name")
 }
 
-pub fn node_number(id: &NodeId) -> usize {
+pub(crate) fn node_number(id: &NodeId) -> usize {
     let number = id.as_str().strip_prefix("node-").and_then(|text| text.parse::<usize>().ok());
     number.expect("only our own nodes are there") - 1
 }
 
-pub fn address(number: usize) -> PeerAddress {
+pub(crate) fn address(number: usize) -> PeerAddress {
     PeerAddress::new(&format!("127.0.0.1:{}", 9001 + number)).expect("a valid address")
 }
 

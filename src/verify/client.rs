@@ -102,7 +102,7 @@ impl Seen {
 
 impl OpenWrite {
     /// Records the response to one attempt. Returns true if the write has now succeeded or was refused.
-    pub fn note(&mut self, response: &Response, is_exact: bool) -> bool {
+    pub(crate) fn note(&mut self, response: &Response, is_exact: bool) -> bool {
         let operation = &mut self.operation;
         match response.outcome() {
             Outcome::Failed => return false,
@@ -125,7 +125,7 @@ impl OpenWrite {
 }
 
 impl<'a> Client<'a> {
-    pub fn new(run: &'a Run, workload: &'static Workload, number: usize, seed: u64) -> Self {
+    pub(crate) fn new(run: &'a Run, workload: &'static Workload, number: usize, seed: u64) -> Self {
         Self {
             run,
             workload,
@@ -138,7 +138,7 @@ impl<'a> Client<'a> {
     }
 
     /// Repeats the workload's `step` function until the run stops.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         while !self.run.progress.stop.is_cancelled() {
             (self.workload.step)(&mut self).await;
             self.steps += 1;
@@ -146,33 +146,33 @@ impl<'a> Client<'a> {
     }
 
     /// The number of clients of the workload, at all sites together.
-    pub fn clients(&self) -> usize {
+    pub(crate) fn clients(&self) -> usize {
         self.run.clients(self.workload) * self.run.plan.sites().count()
     }
 
     /// A text that no other write of the run has.
-    pub fn unique(&self) -> String {
+    pub(crate) fn unique(&self) -> String {
         format!("v{}", self.run.unique())
     }
 
     /// The index of the current period. Workloads move on to fresh keys in each period of `KEY_LIFE_US`.
-    pub fn period(&self) -> u64 {
+    pub(crate) fn period(&self) -> u64 {
         self.run.now_us() / KEY_LIFE_US
     }
 
     /// The value of the indexed field `group` in a period. It includes the run's prefix, because concurrent runs share
     /// the index.
-    pub fn group(&self, period: u64) -> String {
+    pub(crate) fn group(&self, period: u64) -> String {
         format!("{}{period}", self.run.prefix)
     }
 
     /// Picks a random key of the current period. `keys` is the number of keys per period.
-    pub fn present_key(&mut self, keys: u64) -> String {
+    pub(crate) fn present_key(&mut self, keys: u64) -> String {
         format!("k{}", self.period() * keys + self.random.random_range(0..keys))
     }
 
     /// Usually picks a key of the current period, and sometimes one of the last five periods.
-    pub fn recent_key(&mut self, keys: u64) -> String {
+    pub(crate) fn recent_key(&mut self, keys: u64) -> String {
         if self.random.random_bool(0.9) {
             return self.present_key(keys);
         }
@@ -181,7 +181,7 @@ impl<'a> Client<'a> {
     }
 
     /// Reads a key.
-    pub async fn get(&mut self, key: &str) -> Option<Seen> {
+    pub(crate) async fn get(&mut self, key: &str) -> Option<Seen> {
         let (kind, level) = match self.run.plan.reads_at_one {
             true => (Kind::ReadAtOne, "one"),
             false => (Kind::Read, "quorum"),
@@ -197,13 +197,13 @@ impl<'a> Client<'a> {
     }
 
     /// Reads keys of an exact bucket at one moment, by an atomic batch.
-    pub async fn get_all(&mut self, keys: &[&str]) -> Option<Vec<Seen>> {
+    pub(crate) async fn get_all(&mut self, keys: &[&str]) -> Option<Vec<Seen>> {
         let request = self.batch(keys.iter().map(|key| (*key, json!({"method": "GET"}))));
         self.read_entries(Kind::Read, &request, "results", keys).await
     }
 
     /// Like `get_all`, but reads by listing the workload's key prefix. `keys` must include all keys of the workload.
-    pub async fn list(&mut self, keys: &[&str]) -> Option<Vec<Seen>> {
+    pub(crate) async fn list(&mut self, keys: &[&str]) -> Option<Vec<Seen>> {
         let (bucket, prefix) =
             (self.run.bucket(self.workload.bucket), self.run.prefix_of(self.workload));
         let request = Request::get(format!("/v1/keys/{bucket}?values=true&prefix={prefix}"));
@@ -211,7 +211,7 @@ impl<'a> Client<'a> {
     }
 
     /// Assigns the query a unique id and reads all of its pages, switching nodes for each page.
-    pub async fn find(&mut self, query: Query) {
+    pub(crate) async fn find(&mut self, query: Query) {
         let query = Query { id: self.run.unique(), ..query };
         let (bucket, prefix) =
             (self.run.bucket(self.workload.bucket), self.run.prefix_of(self.workload));
@@ -241,7 +241,7 @@ impl<'a> Client<'a> {
     }
 
     /// Writes a value, or deletes the key. Returns the key's new state if the write was acknowledged.
-    pub async fn write(
+    pub(crate) async fn write(
         &mut self,
         key: &str,
         value: Option<String>,
@@ -285,7 +285,7 @@ impl<'a> Client<'a> {
     }
 
     /// Edits a document.
-    pub async fn edit(&mut self, key: &str, edit: &Value) {
+    pub(crate) async fn edit(&mut self, key: &str, edit: &Value) {
         let request =
             Request::new(Method::POST, self.run.path("kv", self.workload, key)).json(edit);
         let request =
@@ -295,7 +295,7 @@ impl<'a> Client<'a> {
     }
 
     /// Replaces the values of keys by an atomic batch, if all of them are still as they were seen.
-    pub async fn replace_all(&mut self, writes: &[(&Seen, String)]) {
+    pub(crate) async fn replace_all(&mut self, writes: &[(&Seen, String)]) {
         let request = self.batch(writes.iter().map(|(seen, value)| {
             let operation = match seen.etag() {
                 Some(etag) => json!({"method": "PUT", "text": value, "if_match": etag}),

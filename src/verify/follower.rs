@@ -35,24 +35,24 @@ pub(crate) struct Follower<'a> {
 }
 
 impl<'a> Follower<'a> {
-    pub fn new(run: &'a Run, workload: &'static Workload) -> Self {
+    pub(crate) fn new(run: &'a Run, workload: &'static Workload) -> Self {
         let (position, copy) = (BEGINNING.into(), BTreeMap::new());
         Self { run, workload, position, requests: 0, copy, renewed: None }
     }
 
     /// Follows until the run stops.
-    pub async fn run(&mut self) {
+    pub(crate) async fn run(&mut self) {
         while self.run.progress.stop.run_until_cancelled(sleep(PAUSE)).await.is_some() {
             self.next_page().await;
         }
     }
 
-    pub fn copy(&self) -> Vec<Item> {
+    pub(crate) fn copy(&self) -> Vec<Item> {
         self.copy.values().cloned().collect()
     }
 
     /// Requests one page. Returns whether the follower has caught up; `None` if the request has failed.
-    pub async fn next_page(&mut self) -> Option<bool> {
+    pub(crate) async fn next_page(&mut self) -> Option<bool> {
         let (run, prefix) = (self.run, self.run.prefix_of(self.workload));
         self.requests += 1;
         let (bucket, limit) =

@@ -44,11 +44,11 @@ pub(crate) fn declarations(is_exact: bool) -> Value {
 
 impl IndexedValue {
     /// Invalid JSON gives a value that matches no query.
-    pub fn parse(json: &str) -> Self {
+    pub(crate) fn parse(json: &str) -> Self {
         serde_json::from_str(json).unwrap_or_default()
     }
 
-    pub fn to_json(&self) -> String {
+    pub(crate) fn to_json(&self) -> String {
         serde_json::to_string(self).expect("plain data always encodes")
     }
 }

@@ -127,45 +127,45 @@ impl Nodes {
 }
 
 impl Request {
-    pub fn new(method: Method, target: String) -> Self {
+    pub(crate) fn new(method: Method, target: String) -> Self {
         Self { method, target, headers: Vec::new(), body: String::new() }
     }
 
-    pub fn get(target: String) -> Self {
+    pub(crate) fn get(target: String) -> Self {
         Self::new(Method::GET, target)
     }
 
-    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
+    pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.headers.push((name, value.into()));
         self
     }
 
-    pub fn text(self, body: &str) -> Self {
+    pub(crate) fn text(self, body: &str) -> Self {
         Self { body: body.into(), ..self }.header("content-type", "text/plain")
     }
 
-    pub fn json(self, body: &Value) -> Self {
+    pub(crate) fn json(self, body: &Value) -> Self {
         Self { body: body.to_string(), ..self }.header("content-type", "application/json")
     }
 }
 
 impl Response {
-    pub fn header(&self, name: &str) -> Option<&str> {
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 
     /// The body; `null` if it is not JSON.
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_default()
     }
 
     /// Starling's error code. `None` for a success, or for an error that comes from a proxy.
-    pub fn code(&self) -> Option<&str> {
+    pub(crate) fn code(&self) -> Option<&str> {
         self.header("starling-error")
     }
 
     /// The outcome of a write that got this response.
-    pub fn outcome(&self) -> Outcome {
+    pub(crate) fn outcome(&self) -> Outcome {
         match self.status {
             200..300 => Outcome::Ok,
             412 => Outcome::Refused,
@@ -177,7 +177,7 @@ impl Response {
     }
 
     /// A short name of the failure. A missing key and a refused write do not count as failures.
-    pub fn error(&self) -> Option<String> {
+    pub(crate) fn error(&self) -> Option<String> {
         match (self.status, self.code(), &self.silence) {
             (_, _, Some(error)) if error.is_connect() => Some("no connection".into()),
             (_, _, Some(_)) => Some("no response".into()),
@@ -189,7 +189,7 @@ impl Response {
     }
 
     /// The failure in a sentence.
-    pub fn detail(&self) -> String {
+    pub(crate) fn detail(&self) -> String {
         let error = self.error().unwrap_or_else(|| self.status.to_string());
         match self.json()["detail"].as_str() {
             Some(detail) => format!("{} says \"{detail}\" ({error})", self.node),
@@ -198,16 +198,16 @@ impl Response {
     }
 
     /// Whether the same request would fail again, on any node.
-    pub fn is_final(&self) -> bool {
+    pub(crate) fn is_final(&self) -> bool {
         matches!(self.status, 400..=407 | 409..=428) && self.code() != Some("transition-running")
     }
 
-    pub fn revision(&self) -> u64 {
+    pub(crate) fn revision(&self) -> u64 {
         self.header("starling-revision").and_then(|text| text.parse().ok()).unwrap_or(0)
     }
 
     /// The values that a GET of a key has returned; `None` if it has failed.
-    pub fn values(&self) -> Option<Vec<String>> {
+    pub(crate) fn values(&self) -> Option<Vec<String>> {
         match (self.status, self.code()) {
             (200, _) => Some(vec![unpad(&self.body)]),
             (300, _) => Some(decode(self.json()["siblings"].as_array()?)),

@@ -153,13 +153,13 @@ impl Run {
     }
 
     /// The index of this site among all sites.
-    pub fn place(&self) -> usize {
+    pub(crate) fn place(&self) -> usize {
         self.site.map_or(0, |site| site - 1)
     }
 
     /// The nodes of this site. A client never switches sites, because a write that is retried at another site could be
     /// applied twice.
-    pub fn nodes(&self) -> &Nodes {
+    pub(crate) fn nodes(&self) -> &Nodes {
         self.plan.sites().nth(self.place()).expect("each run is made for a site of its plan")
     }
 
@@ -185,21 +185,21 @@ impl Run {
     }
 
     /// The number of clients of a workload at each site: at least one for each node.
-    pub fn clients(&self, workload: &Workload) -> usize {
+    pub(crate) fn clients(&self, workload: &Workload) -> usize {
         let share = workload.fewest_clients().div_ceil(self.plan.sites().count());
         self.plan.sites().map(|nodes| nodes.urls().len()).fold(share, usize::max)
     }
 
-    pub fn now_us(&self) -> u64 {
+    pub(crate) fn now_us(&self) -> u64 {
         self.begun.elapsed().as_micros() as u64
     }
 
     /// A number that no other call returns.
-    pub fn unique(&self) -> u64 {
+    pub(crate) fn unique(&self) -> u64 {
         self.counter.fetch_add(1, Ordering::Relaxed)
     }
 
-    pub fn bucket(&self, kind: BucketKind) -> String {
+    pub(crate) fn bucket(&self, kind: BucketKind) -> String {
         let suffix = match kind {
             BucketKind::Ordinary => "",
             BucketKind::Exact => "-exact",
@@ -212,7 +212,7 @@ impl Run {
 
     /// The buckets that the workloads use, in setup order. `scripts/chaos.sh` starts injecting faults as soon as the
     /// ordinary bucket is set up. So the indexed buckets, whose setup takes longest, come first.
-    pub fn kinds(&self) -> impl Iterator<Item = BucketKind> {
+    pub(crate) fn kinds(&self) -> impl Iterator<Item = BucketKind> {
         let all = [
             BucketKind::Unique,
             BucketKind::Indexed,
@@ -224,20 +224,20 @@ impl Run {
     }
 
     /// The prefix of a workload's keys.
-    pub fn prefix_of(&self, workload: &Workload) -> String {
+    pub(crate) fn prefix_of(&self, workload: &Workload) -> String {
         format!("{}{}/", self.prefix, workload.name)
     }
 
     /// The URL path of a key. `call` names the endpoint, such as `kv`. The run's keys never need percent-encoding.
-    pub fn path(&self, call: &str, workload: &Workload, key: &str) -> String {
+    pub(crate) fn path(&self, call: &str, workload: &Workload, key: &str) -> String {
         format!("/v1/{call}/{}/{}{key}", self.bucket(workload.bucket), self.prefix_of(workload))
     }
 
-    pub fn history(&self) -> MutexGuard<'_, History> {
+    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
         self.history.lock()
     }
 
-    pub fn record(&self, operation: Operation) {
+    pub(crate) fn record(&self, operation: Operation) {
         if operation.is_load() {
             let count = match operation.outcome {
                 Outcome::Ok | Outcome::Refused => &self.progress.succeeded,
@@ -250,12 +250,12 @@ impl Run {
 
     /// Tries the nodes in turn until one succeeds or fails permanently, or until the deadline has passed and each node
     /// was tried. Returns the last response. Only for idempotent requests.
-    pub async fn insist(&self, request: &Request, deadline: Instant) -> Response {
+    pub(crate) async fn insist(&self, request: &Request, deadline: Instant) -> Response {
         self.insist_on(request, deadline, |response| response.error().is_none()).await
     }
 
     /// Like `insist`, but the caller decides which response counts as success.
-    pub async fn insist_on(
+    pub(crate) async fn insist_on(
         &self,
         request: &Request,
         deadline: Instant,

@@ -10,7 +10,7 @@ use crate::http::{Answer, Client, Request};
 use crate::process::run;
 
 /// The settings of nodes that enforce tokens without TLS.
-pub const GUARDED: &str = "auth = \"enforce\"\ncluster.secret = \"the secret of a test\"\n";
+pub(crate) const GUARDED: &str = "auth = \"enforce\"\ncluster.secret = \"the secret of a test\"\n";
 
 /// Starts three nodes that require authentication.
 async fn guarded() -> Cluster {

@@ -21,7 +21,7 @@ use crate::process::eventually;
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// Switches `changes` on or off in a bucket, and checks that every node has the new setting once the response arrives.
-pub async fn switch(cluster: &Cluster, bucket: &str, is_on: bool) {
+pub(crate) async fn switch(cluster: &Cluster, bucket: &str, is_on: bool) {
     let target = format!("/v1/buckets/{bucket}");
     let patch = Request::new("PATCH", &target).header("Content-Type", "application/json");
     cluster.ask(0, patch.body(json!({"changes": is_on}).to_string())).await.expect(200);
@@ -104,10 +104,10 @@ impl Mirror {
 }
 
 /// A stream of server-sent events.
-pub struct Events(Lines<BufReader<TcpStream>>);
+pub(crate) struct Events(Lines<BufReader<TcpStream>>);
 
 impl Events {
-    pub async fn open(address: SocketAddr, request: Request) -> Self {
+    pub(crate) async fn open(address: SocketAddr, request: Request) -> Self {
         let mut stream = TcpStream::connect(address).await.expect("the node listens");
         let request = request.header("Accept", "text/event-stream");
         stream.write_all(&request.to_bytes()).await.expect("sent");
@@ -115,7 +115,7 @@ impl Events {
     }
 
     /// Finds the next line with the prefix `start`, and returns the rest of that line. `None` when the stream ends.
-    pub async fn line(&mut self, start: &str) -> Option<String> {
+    pub(crate) async fn line(&mut self, start: &str) -> Option<String> {
         loop {
             let line =
                 timeout(WITHIN, self.0.next_line()).await.expect("a line in time").ok()??;
@@ -125,7 +125,7 @@ impl Events {
         }
     }
 
-    pub async fn page(&mut self) -> Value {
+    pub(crate) async fn page(&mut self) -> Value {
         loop {
             let id = self.line("id: ").await.expect("an event");
             // An id without data only keeps the connection open.
@@ -138,7 +138,7 @@ impl Events {
     }
 
     /// Reads pages until one has this key.
-    pub async fn until(&mut self, key: &str) -> Value {
+    pub(crate) async fn until(&mut self, key: &str) -> Value {
         loop {
             let page = self.page().await;
             if page["changes"].as_array().expect("changes").iter().any(|it| it["key"] == key) {

@@ -20,11 +20,11 @@ use crate::process::{Process, eventually};
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
 /// How long a node may take to stop.
-pub const STOP_WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const STOP_WITHIN: Duration = Duration::from_secs(10);
 
 /// One node: its ports and folder, and its process while it runs.
 #[derive(Debug)]
-pub struct Node {
+pub(crate) struct Node {
     pub id: String,
     pub http: Port,
     pub peer: Port,
@@ -34,19 +34,19 @@ pub struct Node {
 
 /// Nodes `node-1` to `node-n`, by index from 0. Dropping it kills them and checks their logs.
 #[derive(Debug)]
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub nodes: Vec<Node>,
     folder: TempDir,
 }
 
 impl Cluster {
     /// Starts n nodes and waits until all are ready.
-    pub async fn start(n: usize) -> Self {
+    pub(crate) async fn start(n: usize) -> Self {
         Self::with(n, "").await
     }
 
     /// Like `start`, with extra lines in each node's settings.
-    pub async fn with(n: usize, settings: &str) -> Self {
+    pub(crate) async fn with(n: usize, settings: &str) -> Self {
         let mut cluster = Self::planned(n, settings);
         (0..n).for_each(|i| cluster.launch(i));
         cluster.wait_ready().await;
@@ -55,7 +55,7 @@ impl Cluster {
 
     /// Like `start`, with memtables that a test does not fill. So no compaction replaces the files of the first three
     /// checkpoints.
-    pub async fn with_large_memtables(n: usize) -> Self {
+    pub(crate) async fn with_large_memtables(n: usize) -> Self {
         let mut cluster = Self::planned(n, "");
         for i in 0..n {
             cluster.set_memtable_bytes(i, "256MiB");
@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     /// Writes the settings without starting any node.
-    pub fn planned(n: usize, settings: &str) -> Self {
+    pub(crate) fn planned(n: usize, settings: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let nodes = (1..=n).map(|i| Node::new(i, folder.path())).collect();
         let cluster = Self { nodes, folder };
@@ -77,7 +77,7 @@ impl Cluster {
     }
 
     /// Writes node i's settings: the common ones, and the `further` lines.
-    pub fn write_settings(&self, i: usize, further: &str) {
+    pub(crate) fn write_settings(&self, i: usize, further: &str) {
         let node = &self.nodes[i];
         let mut text = format!(
             "id = {:?}\nhttp = \"{}\"\npeer = \"{}\"\ndata_dir = {:?}\npartitions = 64\n",
@@ -97,7 +97,7 @@ impl Cluster {
     }
 
     /// Replaces the common `storage.memtable_bytes` in node i's settings.
-    pub fn set_memtable_bytes(&self, i: usize, size: &str) {
+    pub(crate) fn set_memtable_bytes(&self, i: usize, size: &str) {
         let settings = self.nodes[i].settings();
         let text = fs::read_to_string(&settings).expect("there");
         let changed =
@@ -107,7 +107,7 @@ impl Cluster {
     }
 
     /// Starts one more node, which waits to join; returns its index.
-    pub fn add_candidate(&mut self) -> usize {
+    pub(crate) fn add_candidate(&mut self) -> usize {
         let i = self.nodes.len();
         let join: Vec<String> = self
             .nodes
@@ -131,13 +131,13 @@ impl Cluster {
     }
 
     /// The JSON that describes node i in the `join` field of a transition request.
-    pub fn joiner(&self, i: usize) -> Value {
+    pub(crate) fn joiner(&self, i: usize) -> Value {
         let node = &self.nodes[i];
         serde_json::json!({"id": node.id, "peer": node.peer.address().to_string()})
     }
 
     /// Begins a transition through node i, as soon as the cluster knows the candidates.
-    pub async fn apply(&self, i: usize, change: Value) {
+    pub(crate) async fn apply(&self, i: usize, change: Value) {
         let apply = Request::new("POST", "/v1/cluster/apply")
             .header("Content-Type", "application/json")
             .body(change.to_string());
@@ -153,7 +153,7 @@ impl Cluster {
     }
 
     /// Waits until node i knows of no transition and of no leaving node.
-    pub async fn wait_settled(&self, i: usize) {
+    pub(crate) async fn wait_settled(&self, i: usize) {
         eventually("the transition ends", 2 * READY_WITHIN, || async {
             let Ok(answer) = ask(self.http(i), &Request::get("/v1/cluster")).await else {
                 return false;
@@ -169,7 +169,7 @@ impl Cluster {
 
     /// Waits until node i sees the transition reach or pass `phase`. `layout` is the layout version before the
     /// transition.
-    pub async fn wait_phase(&self, i: usize, layout: u64, phase: &str) {
+    pub(crate) async fn wait_phase(&self, i: usize, layout: u64, phase: &str) {
         const PHASES: [&str; 3] = ["prepare", "switch", "finish"];
         let place = |phase: &str| PHASES.iter().position(|known| *known == phase);
         eventually(phase, 2 * READY_WITHIN, || async {
@@ -186,18 +186,18 @@ impl Cluster {
     }
 
     /// The version of the layout, as node i knows it.
-    pub async fn layout_version(&self, i: usize) -> u64 {
+    pub(crate) async fn layout_version(&self, i: usize) -> u64 {
         let cluster = self.ask(i, Request::get("/v1/cluster")).await.expect(200).json();
         cluster["layout_version"].as_u64().expect("a number")
     }
 
     /// A place for other files of the test.
-    pub fn folder(&self) -> &Path {
+    pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }
 
     /// Compiles a C file of this folder into a library for `LD_PRELOAD`.
-    pub fn compile_library(&self, name: &str) -> PathBuf {
+    pub(crate) fn compile_library(&self, name: &str) -> PathBuf {
         let library = self.folder().join(format!("{name}.so"));
         let source = format!("{}/tests/e2e/{name}.c", env!("CARGO_MANIFEST_DIR"));
         let mut compiler = Command::new("cc");
@@ -207,26 +207,26 @@ impl Cluster {
         library
     }
 
-    pub fn launch(&mut self, i: usize) {
+    pub(crate) fn launch(&mut self, i: usize) {
         self.launch_with(i, &[]);
     }
 
     /// Starts a node with further flags.
-    pub fn launch_with(&mut self, i: usize, flags: &[&str]) {
+    pub(crate) fn launch_with(&mut self, i: usize, flags: &[&str]) {
         let node = &mut self.nodes[i];
         assert!(node.process.is_none(), "{} runs already", node.id);
         node.process = Some(Process::server(&node.settings(), flags, &node.log_file()));
     }
 
     /// Starts a node with further variables in its environment.
-    pub fn launch_under(&mut self, i: usize, variables: &[(&str, &Path)]) {
+    pub(crate) fn launch_under(&mut self, i: usize, variables: &[(&str, &Path)]) {
         let node = &mut self.nodes[i];
         let (settings, log) = (node.settings(), node.log_file());
         node.process = Some(Process::server_under(&settings, &[], &log, variables));
     }
 
     /// Waits until all running nodes are ready, and see each other as up.
-    pub async fn wait_ready(&mut self) {
+    pub(crate) async fn wait_ready(&mut self) {
         for i in self.running() {
             self.wait_node_ready(i).await;
         }
@@ -237,7 +237,7 @@ impl Cluster {
         }
     }
 
-    pub async fn wait_node_ready(&mut self, i: usize) {
+    pub(crate) async fn wait_node_ready(&mut self, i: usize) {
         let deadline = Instant::now() + READY_WITHIN;
         let address = self.http(i);
         loop {
@@ -264,7 +264,7 @@ impl Cluster {
     }
 
     /// Waits until node i sees node `other` as `up` or `down`.
-    pub async fn wait_state(&self, i: usize, other: usize, state: &str) {
+    pub(crate) async fn wait_state(&self, i: usize, other: usize, state: &str) {
         let what = format!("node {i} sees node {other} as {state}");
         eventually(&what, READY_WITHIN, || async {
             self.state(i, other).await.as_deref() == Some(state)
@@ -286,22 +286,22 @@ impl Cluster {
         (0..self.nodes.len()).filter(|i| self.nodes[*i].process.is_some()).collect()
     }
 
-    pub fn http(&self, i: usize) -> SocketAddr {
+    pub(crate) fn http(&self, i: usize) -> SocketAddr {
         self.nodes[i].http.address()
     }
 
-    pub fn http_all(&self) -> Vec<SocketAddr> {
+    pub(crate) fn http_all(&self) -> Vec<SocketAddr> {
         self.nodes.iter().map(|node| node.http.address()).collect()
     }
 
     /// Asks node i over a new connection.
-    pub async fn ask(&self, i: usize, request: Request) -> Answer {
+    pub(crate) async fn ask(&self, i: usize, request: Request) -> Answer {
         let answer = ask(self.http(i), &request).await;
         answer.unwrap_or_else(|error| panic!("node {i}, {request:?}: {error}"))
     }
 
     /// Checks that nothing was ever written to the key, on any replica. `key` must be percent-encoded.
-    pub async fn assert_untouched(&self, bucket: &str, key: &str) {
+    pub(crate) async fn assert_untouched(&self, bucket: &str, key: &str) {
         let answer = self.ask(0, Request::get(format!("/v1/explain/{bucket}/{key}"))).await;
         let replicas = answer.expect(200).json()["replicas"].as_array().cloned();
         for replica in replicas.expect("replicas") {
@@ -310,7 +310,7 @@ impl Cluster {
     }
 
     /// The sum of a counter's samples, over its labels.
-    pub async fn metric(&self, i: usize, name: &str) -> f64 {
+    pub(crate) async fn metric(&self, i: usize, name: &str) -> f64 {
         let text = self.ask(i, Request::get("/metrics")).await.expect(200).text();
         let samples = text.lines().filter(|line| {
             line.strip_prefix(name).is_some_and(|rest| rest.starts_with([' ', '{']))
@@ -319,45 +319,45 @@ impl Cluster {
     }
 
     /// Ends a node as a crash would.
-    pub fn kill9(&mut self, i: usize) {
+    pub(crate) fn kill9(&mut self, i: usize) {
         self.nodes[i].process.take().expect("it runs").kill();
     }
 
     /// Kills all running nodes almost simultaneously.
-    pub fn kill9_all(&mut self) {
+    pub(crate) fn kill9_all(&mut self) {
         for i in self.running() {
             self.signal(i, Signal::KILL);
         }
         self.nodes.iter_mut().for_each(|node| node.process = None);
     }
 
-    pub fn signal(&self, i: usize, signal: Signal) {
+    pub(crate) fn signal(&self, i: usize, signal: Signal) {
         self.nodes[i].process.as_ref().expect("it runs").signal(signal);
     }
 
-    pub fn pause(&self, i: usize) {
+    pub(crate) fn pause(&self, i: usize) {
         self.signal(i, Signal::STOP);
     }
 
-    pub fn resume(&self, i: usize) {
+    pub(crate) fn resume(&self, i: usize) {
         self.signal(i, Signal::CONT);
     }
 
     /// Asks a node to stop, and waits until it has.
-    pub async fn sigterm(&mut self, i: usize) -> ExitStatus {
+    pub(crate) async fn sigterm(&mut self, i: usize) -> ExitStatus {
         self.signal(i, Signal::TERM);
         self.ended(i).await
     }
 
     /// Waits for a node that was asked to stop.
-    pub async fn ended(&mut self, i: usize) -> ExitStatus {
+    pub(crate) async fn ended(&mut self, i: usize) -> ExitStatus {
         let status = self.nodes[i].process.as_mut().expect("it runs").wait(STOP_WITHIN).await;
         self.nodes[i].process = None;
         status
     }
 
     /// Stops all running nodes gracefully, at the same time.
-    pub async fn sigterm_all(&mut self) {
+    pub(crate) async fn sigterm_all(&mut self) {
         for i in self.running() {
             self.signal(i, Signal::TERM);
         }
@@ -376,19 +376,19 @@ impl Node {
         Self { id, http: Port::any(), peer: Port::any(), folder, process: None }
     }
 
-    pub fn settings(&self) -> PathBuf {
+    pub(crate) fn settings(&self) -> PathBuf {
         self.folder.join("starling.toml")
     }
 
-    pub fn data_dir(&self) -> PathBuf {
+    pub(crate) fn data_dir(&self) -> PathBuf {
         self.folder.join("data")
     }
 
-    pub fn log_file(&self) -> PathBuf {
+    pub(crate) fn log_file(&self) -> PathBuf {
         self.folder.join("log")
     }
 
-    pub fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.log_file()).unwrap_or_default()).into_owned()
     }
 }

@@ -22,7 +22,7 @@ use crate::process::eventually;
 
 /// A received span, with its own attributes and its node's.
 #[derive(Clone, Debug)]
-pub struct Received {
+pub(crate) struct Received {
     pub span: Span,
     pub attributes: BTreeMap<String, String>,
 }
@@ -31,14 +31,14 @@ type Spans = Arc<Mutex<Vec<Received>>>;
 
 /// Stops serving when dropped.
 #[derive(Debug)]
-pub struct Collector {
+pub(crate) struct Collector {
     address: SocketAddr,
     spans: Spans,
     serving: JoinHandle<()>,
 }
 
 impl Collector {
-    pub async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
         let address = listener.local_addr().expect("bound");
         let spans = Spans::default();
@@ -50,12 +50,12 @@ impl Collector {
     }
 
     /// The settings of a node that sends its traces here.
-    pub fn settings(&self) -> String {
+    pub(crate) fn settings(&self) -> String {
         format!("traces.endpoint = \"http://{}\"\n", self.address)
     }
 
     /// The spans of a trace so far, in the order of their beginnings.
-    pub fn trace(&self, id: &str) -> Vec<Received> {
+    pub(crate) fn trace(&self, id: &str) -> Vec<Received> {
         let spans = self.spans.lock().unwrap_or_else(PoisonError::into_inner);
         let is_of_trace = |received: &&Received| hex(&received.span.trace_id) == id;
         let mut trace: Vec<Received> = spans.iter().filter(is_of_trace).cloned().collect();
@@ -64,7 +64,11 @@ impl Collector {
     }
 
     /// Waits until a trace satisfies `is_whole`.
-    pub async fn wait(&self, id: &str, is_whole: impl Fn(&[Received]) -> bool) -> Vec<Received> {
+    pub(crate) async fn wait(
+        &self,
+        id: &str,
+        is_whole: impl Fn(&[Received]) -> bool,
+    ) -> Vec<Received> {
         eventually("the trace is whole", Duration::from_secs(30), || async {
             is_whole(&self.trace(id))
         })
@@ -106,6 +110,6 @@ fn text_of(attribute: &KeyValue) -> (String, String) {
 }
 
 /// Encodes bytes as lower-case hex, as in trace headers.
-pub fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -10,7 +10,7 @@ use crate::ports::Port;
 use crate::process::{self, eventually};
 
 /// Copies a folder, as a snapshot of the disk would.
-pub fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     fs::create_dir(to).expect("a new folder");
     for entry in fs::read_dir(from).expect("a folder") {
         let entry = entry.expect("an entry");
@@ -68,16 +68,16 @@ fn saved(cluster: &Cluster, i: usize) -> PathBuf {
     cluster.nodes[i].folder.join("saved")
 }
 
-pub fn save(cluster: &Cluster, i: usize) {
+pub(crate) fn save(cluster: &Cluster, i: usize) {
     copy(&cluster.nodes[i].data_dir(), &saved(cluster, i));
 }
 
-pub fn put_back(cluster: &Cluster, i: usize) {
+pub(crate) fn put_back(cluster: &Cluster, i: usize) {
     fs::remove_dir_all(cluster.nodes[i].data_dir()).expect("it is removed");
     copy(&saved(cluster, i), &cluster.nodes[i].data_dir());
 }
 
-pub async fn start_all(cluster: &mut Cluster, flags: &[&str]) {
+pub(crate) async fn start_all(cluster: &mut Cluster, flags: &[&str]) {
     (0..cluster.nodes.len()).for_each(|i| cluster.launch_with(i, flags));
     cluster.wait_ready().await;
 }

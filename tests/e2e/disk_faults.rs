@@ -17,14 +17,14 @@ use crate::process::eventually;
 
 const KEYS: usize = 1_500;
 
-pub fn incompressible(seed: &str, len: usize) -> Vec<u8> {
+pub(crate) fn incompressible(seed: &str, len: usize) -> Vec<u8> {
     let mut bytes = vec![0; len];
     blake3::Hasher::new().update(seed.as_bytes()).finalize_xof().fill(&mut bytes);
     bytes
 }
 
 /// A few KiB of incompressible data.
-pub fn value(key: usize, round: u64) -> Vec<u8> {
+pub(crate) fn value(key: usize, round: u64) -> Vec<u8> {
     incompressible(&format!("{key} {round}"), 3_200)
 }
 
@@ -96,7 +96,7 @@ async fn assert_latest_values(cluster: &Cluster, level: &str) {
 }
 
 /// Stops node i, and returns its largest data file with entries of this space.
-pub async fn stop_and_find_file(cluster: &mut Cluster, i: usize, space: Space) -> PathBuf {
+pub(crate) async fn stop_and_find_file(cluster: &mut Cluster, i: usize, space: Space) -> PathBuf {
     assert!(cluster.sigterm(i).await.success());
     // On a busy machine, the node may stop before it has written its data files. The next start writes them.
     if cluster.nodes[i].log().contains("closing the store took too long") {

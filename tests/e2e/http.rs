@@ -14,7 +14,7 @@ use tokio::time::timeout;
 const PATIENCE: Duration = Duration::from_secs(70);
 
 #[derive(Clone, Debug)]
-pub struct Request {
+pub(crate) struct Request {
     method: String,
     target: String,
     headers: Vec<(String, String)>,
@@ -22,43 +22,43 @@ pub struct Request {
 }
 
 impl Request {
-    pub fn new(method: &str, target: impl Into<String>) -> Self {
+    pub(crate) fn new(method: &str, target: impl Into<String>) -> Self {
         let (method, target) = (method.to_owned(), target.into());
         Self { method, target, headers: Vec::new(), body: Vec::new() }
     }
 
-    pub fn get(target: impl Into<String>) -> Self {
+    pub(crate) fn get(target: impl Into<String>) -> Self {
         Self::new("GET", target)
     }
 
-    pub fn delete(target: impl Into<String>) -> Self {
+    pub(crate) fn delete(target: impl Into<String>) -> Self {
         Self::new("DELETE", target)
     }
 
-    pub fn json(method: &str, target: &str, body: &serde_json::Value) -> Self {
+    pub(crate) fn json(method: &str, target: &str, body: &serde_json::Value) -> Self {
         Self::new(method, target).header("Content-Type", "application/json").body(body.to_string())
     }
 
-    pub fn put(target: impl Into<String>, body: impl Into<Vec<u8>>) -> Self {
+    pub(crate) fn put(target: impl Into<String>, body: impl Into<Vec<u8>>) -> Self {
         Self::new("PUT", target).body(body)
     }
 
-    pub fn body(mut self, body: impl Into<Vec<u8>>) -> Self {
+    pub(crate) fn body(mut self, body: impl Into<Vec<u8>>) -> Self {
         self.body = body.into();
         let len = self.body.len().to_string();
         self.header("Content-Length", len)
     }
 
-    pub fn header(mut self, name: &str, value: impl Into<String>) -> Self {
+    pub(crate) fn header(mut self, name: &str, value: impl Into<String>) -> Self {
         self.headers.push((name.to_owned(), value.into()));
         self
     }
 
-    pub fn context(self, token: &str) -> Self {
+    pub(crate) fn context(self, token: &str) -> Self {
         self.header("Starling-Context", token)
     }
 
-    pub fn to_bytes(&self) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut head = format!("{} {} HTTP/1.1\r\nHost: test\r\n", self.method, self.target);
         for (name, value) in &self.headers {
             head += &format!("{name}: {value}\r\n");
@@ -71,7 +71,7 @@ impl Request {
 
 /// A response. Reading a 500 fails the test.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub(crate) struct Answer {
     pub status: u16,
     headers: HashMap<String, String>,
     pub body: Vec<u8>,
@@ -79,37 +79,37 @@ pub struct Answer {
 
 impl Answer {
     /// Parses a status line and headers, without a body.
-    pub fn parse(head: &[u8]) -> io::Result<Self> {
+    pub(crate) fn parse(head: &[u8]) -> io::Result<Self> {
         parse_head(head)
     }
 
-    pub fn header(&self, name: &str) -> Option<&str> {
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(&name.to_ascii_lowercase()).map(String::as_str)
     }
 
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("no JSON: {self:?}"))
     }
 
     /// The context, which must be there.
-    pub fn context(&self) -> &str {
+    pub(crate) fn context(&self) -> &str {
         self.header("Starling-Context").unwrap_or_else(|| panic!("no context: {self:?}"))
     }
 
     /// Checks the status.
     #[track_caller]
-    pub fn expect(self, status: u16) -> Self {
+    pub(crate) fn expect(self, status: u16) -> Self {
         assert_eq!(self.status, status, "{self:?}: {}", self.text());
         self
     }
 
     /// Checks the status, the code, and the fields that every error must have.
     #[track_caller]
-    pub fn expect_problem(self, status: u16, code: &str) -> Self {
+    pub(crate) fn expect_problem(self, status: u16, code: &str) -> Self {
         let of = format!("{self:?}: {}", self.text());
         assert_eq!(self.status, status, "{of}");
         assert_eq!(self.header("Starling-Error"), Some(code), "{of}");
@@ -130,7 +130,7 @@ impl Answer {
     }
 
     /// The values of a 200 or 300: one for each live sibling; none for a 404.
-    pub fn values(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn values(&self) -> Vec<Vec<u8>> {
         use base64::Engine as _;
         match self.status {
             200 => vec![self.body.clone()],
@@ -149,30 +149,30 @@ impl Answer {
 
 /// A client of one node, with a single keep-alive connection.
 #[derive(Debug)]
-pub struct Client {
+pub(crate) struct Client {
     address: SocketAddr,
     patience: Duration,
     connection: Option<Connection>,
 }
 
 impl Client {
-    pub fn new(address: SocketAddr) -> Self {
+    pub(crate) fn new(address: SocketAddr) -> Self {
         Self { address, patience: PATIENCE, connection: None }
     }
 
     /// Sets the response timeout.
-    pub fn patience(mut self, patience: Duration) -> Self {
+    pub(crate) fn patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
     }
 
     /// The next request goes over a new connection.
-    pub fn disconnect(&mut self) {
+    pub(crate) fn disconnect(&mut self) {
         self.connection = None;
     }
 
     /// Sends a request and reads the response, without retries.
-    pub async fn send(&mut self, request: &Request) -> io::Result<Answer> {
+    pub(crate) async fn send(&mut self, request: &Request) -> io::Result<Answer> {
         let exchange = async {
             let mut connection = match self.connection.take() {
                 Some(connection) => connection,
@@ -190,40 +190,40 @@ impl Client {
 }
 
 /// Sends one request over a connection of its own.
-pub async fn ask(address: SocketAddr, request: &Request) -> io::Result<Answer> {
+pub(crate) async fn ask(address: SocketAddr, request: &Request) -> io::Result<Answer> {
     Client::new(address).send(request).await
 }
 
 /// A connection for sending raw bytes.
 #[derive(Debug)]
-pub struct Connection {
+pub(crate) struct Connection {
     stream: TcpStream,
     buffer: Vec<u8>,
 }
 
 impl Connection {
-    pub async fn open(address: SocketAddr) -> io::Result<Self> {
+    pub(crate) async fn open(address: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(Self { stream, buffer: Vec::new() })
     }
 
-    pub async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes).await
     }
 
-    pub async fn finish_sending(&mut self) -> io::Result<()> {
+    pub(crate) async fn finish_sending(&mut self) -> io::Result<()> {
         self.stream.shutdown().await
     }
 
     /// Reads until the server closes or resets the connection.
-    pub async fn rest(&mut self) -> Vec<u8> {
+    pub(crate) async fn rest(&mut self) -> Vec<u8> {
         while timeout(PATIENCE, self.fill()).await.is_ok_and(|filled| filled.is_ok()) {}
         std::mem::take(&mut self.buffer)
     }
 
     /// Reads the next response. `method` is the request's method.
-    pub async fn answer(&mut self, method: &str) -> io::Result<Answer> {
+    pub(crate) async fn answer(&mut self, method: &str) -> io::Result<Answer> {
         loop {
             let answer = timeout(PATIENCE, self.next_answer(method)).await??;
             // Skip interim responses such as 100 Continue.

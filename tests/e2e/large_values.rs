@@ -10,21 +10,26 @@ use crate::disk_faults::incompressible;
 use crate::http::Request;
 use crate::process::eventually;
 
-pub const BYTES: usize = 200_000;
+pub(crate) const BYTES: usize = 200_000;
 const KEYS: usize = 20;
 
-pub fn value(key: usize, round: usize) -> Vec<u8> {
+pub(crate) fn value(key: usize, round: usize) -> Vec<u8> {
     incompressible(&format!("{key} {round}"), BYTES)
 }
 
-pub async fn write(cluster: &Cluster, bucket: &str, keys: std::ops::Range<usize>, round: usize) {
+pub(crate) async fn write(
+    cluster: &Cluster,
+    bucket: &str,
+    keys: std::ops::Range<usize>,
+    round: usize,
+) {
     for key in keys {
         let target = format!("/v1/kv/{bucket}/{key}?consistency=all&timeout=30s");
         cluster.ask(0, Request::put(target, value(key, round))).await.expect(204);
     }
 }
 
-pub fn value_files(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn value_files(dir: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(dir).expect("a data directory").map(|it| it.expect("readable").path());
     files.filter(|file| file.extension().is_some_and(|it| it == "values")).collect()
 }

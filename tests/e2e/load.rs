@@ -27,7 +27,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// The write progress of one client.
 #[derive(Clone, Debug)]
-pub struct Written {
+pub(crate) struct Written {
     /// The path of the client's key.
     pub target: String,
     /// The last value that was acknowledged.
@@ -47,7 +47,7 @@ impl Written {
 
 /// Running clients.
 #[derive(Debug)]
-pub struct Load {
+pub(crate) struct Load {
     shared: Arc<Shared>,
     clients: Vec<JoinHandle<Written>>,
 }
@@ -68,7 +68,7 @@ struct Shared {
 
 impl Load {
     /// Starts clients that ask all nodes in turn.
-    pub fn start(cluster: &Cluster, clients: usize) -> Self {
+    pub(crate) fn start(cluster: &Cluster, clients: usize) -> Self {
         let shared = Arc::new(Shared {
             nodes: cluster.http_all(),
             avoided: AtomicU64::new(0),
@@ -83,24 +83,24 @@ impl Load {
     }
 
     /// From now on node i may fail.
-    pub fn tolerate(&self, i: usize) {
+    pub(crate) fn tolerate(&self, i: usize) {
         self.shared.may_fail.fetch_or(1 << i, Ordering::SeqCst);
     }
 
     /// Stops sending requests to node i, and tolerates failures of its in-flight requests.
-    pub fn avoid(&self, i: usize) {
+    pub(crate) fn avoid(&self, i: usize) {
         self.tolerate(i);
         self.shared.avoided.fetch_or(1 << i, Ordering::SeqCst);
     }
 
     /// From now on all nodes are asked, and none may fail.
-    pub fn avoid_none(&self) {
+    pub(crate) fn avoid_none(&self) {
         self.shared.may_fail.store(0, Ordering::SeqCst);
         self.shared.avoided.store(0, Ordering::SeqCst);
     }
 
     /// Waits for `operations` more successes, at full speed. So a fault that follows at once meets requests in flight.
-    pub async fn progress(&self, operations: u64) {
+    pub(crate) async fn progress(&self, operations: u64) {
         let goal = self.shared.done.load(Ordering::SeqCst) + operations;
         let what = format!("{operations} more operations");
         self.shared.is_hurried.store(true, Ordering::SeqCst);
@@ -118,7 +118,7 @@ impl Load {
     }
 
     /// Stops the clients, and checks that nothing went wrong.
-    pub async fn stop(mut self) -> Vec<Written> {
+    pub(crate) async fn stop(mut self) -> Vec<Written> {
         self.shared.stop.store(true, Ordering::SeqCst);
         let mut written = Vec::new();
         for client in self.clients.drain(..) {
@@ -234,14 +234,14 @@ fn is_set(bits: &AtomicU64, i: usize) -> bool {
 }
 
 /// The greatest value in a response, or 0 if it has none.
-pub fn newest(answer: &Answer) -> u64 {
+pub(crate) fn newest(answer: &Answer) -> u64 {
     let number = |value: &Vec<u8>| String::from_utf8_lossy(value).parse::<u64>().expect("a number");
     answer.values().iter().map(number).max().unwrap_or(0)
 }
 
 /// Checks through every node that each acknowledged write exists. Retries while the consistency level is unavailable,
 /// but fails at once on a wrong value.
-pub async fn assert_nothing_lost(cluster: &Cluster, written: &[Written], level: &str) {
+pub(crate) async fn assert_nothing_lost(cluster: &Cluster, written: &[Written], level: &str) {
     for client in written {
         for i in 0..cluster.nodes.len() {
             let request = Request::get(format!("{}?consistency={level}", client.target));
@@ -252,7 +252,7 @@ pub async fn assert_nothing_lost(cluster: &Cluster, written: &[Written], level: 
 }
 
 /// Retries a request until its consistency level is available.
-pub async fn reached(cluster: &Cluster, i: usize, request: &Request) -> Answer {
+pub(crate) async fn reached(cluster: &Cluster, i: usize, request: &Request) -> Answer {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         let answer = cluster.ask(i, request.clone()).await;

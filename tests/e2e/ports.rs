@@ -14,20 +14,20 @@ static NEXT: AtomicU32 = AtomicU32::new(0);
 
 /// A port that is reserved until dropped.
 #[derive(Debug)]
-pub struct Port {
+pub(crate) struct Port {
     number: u16,
     _reserved: UdpSocket,
 }
 
 impl Port {
     /// Reserves any free port.
-    pub fn any() -> Self {
+    pub(crate) fn any() -> Self {
         let port = (0..COUNT).find_map(|_| Self::reserve(candidate()));
         port.expect("a free port")
     }
 
     /// Free ports at these offsets from a common base.
-    pub fn row(offsets: &[u16]) -> Vec<Self> {
+    pub(crate) fn row(offsets: &[u16]) -> Vec<Self> {
         let row = (0..COUNT).find_map(|_| {
             let base = candidate();
             offsets.iter().map(|offset| Self::reserve(base + offset)).collect::<Option<Vec<_>>>()
@@ -36,7 +36,7 @@ impl Port {
     }
 
     /// The port with this number, as soon as no other test has it.
-    pub async fn numbered(number: u16) -> Self {
+    pub(crate) async fn numbered(number: u16) -> Self {
         let deadline = Instant::now() + Duration::from_secs(180);
         loop {
             if let Some(port) = Self::reserve(number) {
@@ -53,11 +53,11 @@ impl Port {
         Some(Self { number, _reserved: reserved })
     }
 
-    pub fn number(&self) -> u16 {
+    pub(crate) fn number(&self) -> u16 {
         self.number
     }
 
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.number).into()
     }
 }

@@ -9,20 +9,20 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep};
 
 /// The binary under test.
-pub const BINARY: &str = env!("CARGO_BIN_EXE_starling");
+pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_starling");
 
 const POLL: Duration = Duration::from_millis(20);
 const THREADS: &str = "TOKIO_WORKER_THREADS";
 
 /// A running process; killed when dropped.
 #[derive(Debug)]
-pub struct Process {
+pub(crate) struct Process {
     child: Child,
     log: PathBuf,
 }
 
 /// Builds a command for the binary, without the inherited `STARLING_*` environment variables.
-pub fn command(arguments: &[&str]) -> Command {
+pub(crate) fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(BINARY);
     command.args(arguments).stdin(Stdio::null());
     for (name, _) in std::env::vars_os() {
@@ -45,7 +45,7 @@ fn uses_four_threads() -> bool {
 }
 
 /// Runs a command until it exits. A node's log goes to stderr.
-pub async fn run(arguments: &[&str]) -> Output {
+pub(crate) async fn run(arguments: &[&str]) -> Output {
     let mut command = tokio::process::Command::from(command(arguments));
     let output = command.kill_on_drop(true).output();
     let output = tokio::time::timeout(Duration::from_secs(180), output).await;
@@ -54,12 +54,12 @@ pub async fn run(arguments: &[&str]) -> Output {
 
 impl Process {
     /// Starts a node; its log is appended to.
-    pub fn server(settings: &Path, flags: &[&str], log: &Path) -> Self {
+    pub(crate) fn server(settings: &Path, flags: &[&str], log: &Path) -> Self {
         Self::server_under(settings, flags, log, &[])
     }
 
     /// Like `server`, with extra environment variables.
-    pub fn server_under(
+    pub(crate) fn server_under(
         settings: &Path,
         flags: &[&str],
         log: &Path,
@@ -75,29 +75,29 @@ impl Process {
     }
 
     /// Starts a command; both its outputs are appended to the log.
-    pub fn start(arguments: &[&str], log: &Path) -> Self {
+    pub(crate) fn start(arguments: &[&str], log: &Path) -> Self {
         Self::spawn(&mut command(arguments), log)
     }
 
     /// Like `start`, for a prepared [`command`].
-    pub fn spawn(command: &mut Command, log: &Path) -> Self {
+    pub(crate) fn spawn(command: &mut Command, log: &Path) -> Self {
         let open = || File::options().append(true).create(true).open(log).expect("the log opens");
         let child = command.stdout(open()).stderr(open()).spawn().expect("it starts");
         Self { child, log: log.to_owned() }
     }
 
-    pub fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(self.child.id().cast_signed()).expect("a process id");
         kill_process(pid, signal).expect("a child can be signalled");
     }
 
     /// The status, if it has ended.
-    pub fn try_wait(&mut self) -> Option<ExitStatus> {
+    pub(crate) fn try_wait(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("an own child")
     }
 
     /// Waits until it has ended by itself.
-    pub async fn wait(&mut self, within: Duration) -> ExitStatus {
+    pub(crate) async fn wait(&mut self, within: Duration) -> ExitStatus {
         let deadline = Instant::now() + within;
         loop {
             if let Some(status) = self.try_wait() {
@@ -109,13 +109,13 @@ impl Process {
     }
 
     /// Kills it, and waits until it is gone.
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         // It may have ended by itself.
         let _ = self.child.kill();
         self.child.wait().expect("an own child");
     }
 
-    pub fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         let log = fs::read(&self.log).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()
     }
@@ -128,7 +128,7 @@ impl Drop for Process {
 }
 
 /// Waits until a condition holds. Long waits poll less often, because most polls cost a node some work.
-pub async fn eventually<F: Future<Output = bool>>(
+pub(crate) async fn eventually<F: Future<Output = bool>>(
     what: &str,
     within: Duration,
     mut holds: impl FnMut() -> F,

@@ -17,36 +17,36 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 
 /// A folder with a certificate authority and the certificates that it has signed.
 #[derive(Debug)]
-pub struct Certificates {
+pub(crate) struct Certificates {
     pub folder: PathBuf,
 }
 
 impl Certificates {
     /// Creates a certificate authority.
-    pub async fn new(folder: PathBuf) -> Self {
+    pub(crate) async fn new(folder: PathBuf) -> Self {
         let certificates = Self { folder };
         certificates.cert(&["init"]).await;
         certificates
     }
 
     /// Runs `starling cert`, and returns what it prints.
-    pub async fn cert(&self, arguments: &[&str]) -> String {
+    pub(crate) async fn cert(&self, arguments: &[&str]) -> String {
         let dir = self.folder.to_str().expect("UTF-8");
         let output = run(&[&["cert"], arguments, &["--dir", dir]].concat()).await;
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).expect("UTF-8")
     }
 
-    pub fn file(&self, name: &str) -> PathBuf {
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.folder.join(format!("{name}.pem"))
     }
 
-    pub fn pair(&self, name: &str) -> PairFiles {
+    pub(crate) fn pair(&self, name: &str) -> PairFiles {
         PairFiles { certificate: self.file(name), key: self.file(&format!("{name}-key")) }
     }
 
     /// A client that trusts the certificate authority, and presents the certificate `shown`, if any.
-    pub fn client(&self, shown: Option<&str>) -> reqwest::Client {
+    pub(crate) fn client(&self, shown: Option<&str>) -> reqwest::Client {
         let shown = shown.map(|name| self.pair(name));
         let tls = trust::client(Some(&self.file("authority")), shown.as_ref()).expect("readable");
         let client = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy();
@@ -56,7 +56,7 @@ impl Certificates {
 
 /// Nodes that speak nothing but TLS.
 #[derive(Debug)]
-pub struct Secured {
+pub(crate) struct Secured {
     pub cluster: Cluster,
     pub certificates: Certificates,
     pub client: reqwest::Client,
@@ -64,7 +64,7 @@ pub struct Secured {
 
 impl Secured {
     /// Starts n nodes, and waits until all are ready.
-    pub async fn start(n: usize, further: &str) -> Self {
+    pub(crate) async fn start(n: usize, further: &str) -> Self {
         let mut cluster = Cluster::planned(n, "");
         let certificates = Certificates::new(cluster.folder().join("certs")).await;
         for i in 0..n {
@@ -90,11 +90,11 @@ impl Secured {
         secured
     }
 
-    pub fn url(&self, i: usize, path: &str) -> String {
+    pub(crate) fn url(&self, i: usize, path: &str) -> String {
         format!("https://{}{path}", self.cluster.http(i))
     }
 
-    pub async fn wait_ready(&self, i: usize) {
+    pub(crate) async fn wait_ready(&self, i: usize) {
         let url = self.url(i, "/readyz");
         eventually("the node is ready", READY_WITHIN, || async {
             self.client.get(&url).send().await.is_ok_and(|answer| answer.status().is_success())
@@ -103,12 +103,12 @@ impl Secured {
     }
 
     /// Node i's admin token, if it has one.
-    pub fn token(&self, i: usize) -> Option<String> {
+    pub(crate) fn token(&self, i: usize) -> Option<String> {
         fs::read_to_string(self.cluster.nodes[i].data_dir().join("admin-token")).ok()
     }
 
     /// Asks node i, as its administrator.
-    pub async fn ask(
+    pub(crate) async fn ask(
         &self,
         i: usize,
         method: Method,
@@ -124,7 +124,7 @@ impl Secured {
         (answer.status(), answer.text().await.expect("a body"))
     }
 
-    pub async fn status(&self, i: usize) -> Value {
+    pub(crate) async fn status(&self, i: usize) -> Value {
         let (status, text) = self.ask(i, Method::GET, "/v1/cluster", "").await;
         assert_eq!(status, 200, "{text}");
         serde_json::from_str(&text).expect("JSON")

@@ -9,25 +9,25 @@ use crate::cluster::Cluster;
 use crate::process::BINARY;
 
 /// A node, and a folder in which bash runs `starling` with the node's admin token.
-pub struct NodeShell {
+pub(crate) struct NodeShell {
     pub cluster: Cluster,
 }
 
 impl NodeShell {
-    pub async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         Self::of(Cluster::start(1).await)
     }
 
-    pub fn of(cluster: Cluster) -> Self {
+    pub(crate) fn of(cluster: Cluster) -> Self {
         fs::create_dir(cluster.folder().join("work")).expect("a new folder");
         Self { cluster }
     }
 
-    pub fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.cluster.folder().join("work").join(name)
     }
 
-    pub async fn run(&self, line: &str) -> Output {
+    pub(crate) async fn run(&self, line: &str) -> Output {
         let programs = Path::new(BINARY).parent().expect("a folder").display();
         let mut bash = tokio::process::Command::new("bash");
         bash.args(["-euo", "pipefail", "-c", &format!("umask 022; {line}")])
@@ -45,21 +45,21 @@ impl NodeShell {
     }
 
     /// Runs a line that has to succeed, and returns its stdout.
-    pub async fn ok(&self, line: &str) -> String {
+    pub(crate) async fn ok(&self, line: &str) -> String {
         let output = self.run(line).await;
         assert!(output.status.success(), "{line}: {output:?}");
         String::from_utf8(output.stdout).expect("UTF-8")
     }
 
     /// Runs a line that has to fail, and returns its stderr.
-    pub async fn fails(&self, line: &str) -> String {
+    pub(crate) async fn fails(&self, line: &str) -> String {
         let output = self.run(line).await;
         assert!(!output.status.success(), "{line}: {output:?}");
         String::from_utf8(output.stderr).expect("UTF-8")
     }
 
     /// Returns all that a line writes to a terminal.
-    pub async fn on_terminal(&self, line: &str) -> String {
+    pub(crate) async fn on_terminal(&self, line: &str) -> String {
         fs::write(self.path("typed"), line).expect("written");
         let output = self.run("script -qc 'bash typed' /dev/null").await;
         String::from_utf8(output.stdout).expect("UTF-8").replace("\r\n", "\n")

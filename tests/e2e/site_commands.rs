@@ -16,12 +16,12 @@ use crate::secured::Secured;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Runs commands at one site.
-pub struct SiteShell {
+pub(crate) struct SiteShell {
     flags: String,
 }
 
 impl SiteShell {
-    pub fn at(node: SocketAddr) -> Self {
+    pub(crate) fn at(node: SocketAddr) -> Self {
         Self { flags: format!("--node {node}") }
     }
 
@@ -34,29 +34,29 @@ impl SiteShell {
     }
 
     /// Runs a command that has to end with this code. Returns its stdout and its stderr.
-    pub async fn ends(&self, line: &str, code: i32) -> [String; 2] {
+    pub(crate) async fn ends(&self, line: &str, code: i32) -> [String; 2] {
         let output = run(&words(&format!("{line} {}", self.flags))).await;
         assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
         [output.stdout, output.stderr].map(|text| String::from_utf8(text).expect("UTF-8"))
     }
 
-    pub async fn ok(&self, line: &str) -> String {
+    pub(crate) async fn ok(&self, line: &str) -> String {
         let [stdout, _] = self.ends(line, 0).await;
         stdout
     }
 
     /// Returns the whole error.
-    pub async fn fails(&self, line: &str, code: i32, message: &str) -> String {
+    pub(crate) async fn fails(&self, line: &str, code: i32, message: &str) -> String {
         let [_, stderr] = self.ends(line, code).await;
         assert!(stderr.contains(message), "{line}: {stderr}");
         stderr
     }
 
-    pub fn spawn(&self, line: &str, log: &Path) -> Process {
+    pub(crate) fn spawn(&self, line: &str, log: &Path) -> Process {
         Process::start(&words(&format!("{line} {}", self.flags)), log)
     }
 
-    pub async fn sites_of(&self, bucket: &str) -> Value {
+    pub(crate) async fn sites_of(&self, bucket: &str) -> Value {
         let printed = self.ok(&format!("bucket get {bucket} --json")).await;
         serde_json::from_str::<Value>(&printed).expect("JSON")["sites"].take()
     }
@@ -66,7 +66,7 @@ fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 
-pub async fn until_printed(process: &Process, text: &str) {
+pub(crate) async fn until_printed(process: &Process, text: &str) {
     eventually(text, PATIENCE, || async {
         let log = process.log();
         assert!(!log.contains("starling: "), "{log}");

@@ -38,7 +38,7 @@ fn patch_bucket(bucket: &str, properties: &Value) -> Request {
 }
 
 /// Tries one node after the other while failures are temporary.
-pub async fn retried(nodes: &[SocketAddr], request: Request) -> Answer {
+pub(crate) async fn retried(nodes: &[SocketAddr], request: Request) -> Answer {
     let (deadline, mut turn) = (Instant::now() + PATIENCE, 0);
     loop {
         // The future is large, and tests join many of them.

@@ -34,7 +34,7 @@ fn token(id: u64) -> BearerToken {
 }
 
 /// The scripted node's authentication.
-pub fn identify(proof: Proof<'_>) -> Result<Caller, CallerError> {
+pub(crate) fn identify(proof: Proof<'_>) -> Result<Caller, CallerError> {
     let given = match proof {
         Proof::Token(given) => given,
         Proof::Unreadable => return Err(CallerError::Unreadable),

@@ -13,37 +13,37 @@ use tokio::time::timeout;
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// One connection.
-pub struct Client {
+pub(crate) struct Client {
     stream: TcpStream,
     buffer: Vec<u8>,
 }
 
 /// A parsed response.
 #[derive(Debug)]
-pub struct Reply {
+pub(crate) struct Reply {
     pub status: u16,
     headers: HashMap<String, String>,
     pub body: Vec<u8>,
 }
 
 impl Reply {
-    pub fn header(&self, name: &str) -> Option<&str> {
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(&name.to_ascii_lowercase()).map(String::as_str)
     }
 
     /// The names of all headers, in order.
-    pub fn names(&self) -> Vec<&str> {
+    pub(crate) fn names(&self) -> Vec<&str> {
         let mut names: Vec<&str> = self.headers.keys().map(String::as_str).collect();
         names.sort_unstable();
         names
     }
 
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         serde_json::from_slice(&self.body).expect("a JSON body")
     }
 
     /// Checks the fields that every error must have, and returns the error code.
-    pub fn problem(&self) -> String {
+    pub(crate) fn problem(&self) -> String {
         assert_eq!(self.header("content-type"), Some("application/problem+json"), "{self:?}");
         let code = self.header("starling-error").expect("Starling-Error").to_owned();
         let request_id = self.header("starling-request-id").expect("Starling-Request-Id");
@@ -64,32 +64,37 @@ impl Reply {
 }
 
 impl Client {
-    pub async fn connect(address: SocketAddr) -> Self {
+    pub(crate) async fn connect(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).await.expect("connected");
         Self { stream, buffer: Vec::new() }
     }
 
-    pub async fn send(&mut self, bytes: impl AsRef<[u8]>) {
+    pub(crate) async fn send(&mut self, bytes: impl AsRef<[u8]>) {
         self.stream.write_all(bytes.as_ref()).await.expect("sent");
     }
 
     /// Sends bytes; returns false if the server has stopped reading.
-    pub async fn try_send(&mut self, bytes: impl AsRef<[u8]>) -> bool {
+    pub(crate) async fn try_send(&mut self, bytes: impl AsRef<[u8]>) -> bool {
         self.stream.write_all(bytes.as_ref()).await.is_ok()
     }
 
-    pub async fn finish_sending(&mut self) {
+    pub(crate) async fn finish_sending(&mut self) {
         self.stream.shutdown().await.expect("shut down");
     }
 
     /// Sends a request without a body and reads the answer.
-    pub async fn ask(&mut self, method: &str, target: &str, headers: &[(&str, &str)]) -> Reply {
+    pub(crate) async fn ask(
+        &mut self,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+    ) -> Reply {
         self.send(head(method, target, headers)).await;
         self.reply(method).await
     }
 
     /// Sends a request with a body and reads the answer.
-    pub async fn ask_with(
+    pub(crate) async fn ask_with(
         &mut self,
         (method, target): (&str, &str),
         headers: &[(&str, &str)],
@@ -111,18 +116,18 @@ impl Client {
     }
 
     /// Reads up to `most` bytes. Returns their number, or 0 if the connection has ended.
-    pub async fn receive(&mut self, most: usize) -> usize {
+    pub(crate) async fn receive(&mut self, most: usize) -> usize {
         let mut bytes = vec![0; most];
         timeout(PATIENCE, self.stream.read(&mut bytes)).await.expect("in time").unwrap_or(0)
     }
 
     /// Reads one answer.
-    pub async fn reply(&mut self, method: &str) -> Reply {
+    pub(crate) async fn reply(&mut self, method: &str) -> Reply {
         self.try_reply(method).await.expect("an answer")
     }
 
     /// Reads one answer, if one comes before the connection ends.
-    pub async fn try_reply(&mut self, method: &str) -> Option<Reply> {
+    pub(crate) async fn try_reply(&mut self, method: &str) -> Option<Reply> {
         let head_end = loop {
             if let Some(at) = self.buffer.windows(4).position(|w| w == b"\r\n\r\n") {
                 break at;
@@ -183,20 +188,20 @@ impl Client {
     }
 
     /// Everything that comes until the server closes.
-    pub async fn rest(mut self) -> Vec<u8> {
+    pub(crate) async fn rest(mut self) -> Vec<u8> {
         while self.fill().await > 0 {}
         self.buffer
     }
 
     /// Waits until the server closes, and checks that nothing more came.
-    pub async fn closed(mut self) {
+    pub(crate) async fn closed(mut self) {
         assert_eq!(self.fill().await, 0, "{:?}", String::from_utf8_lossy(&self.buffer));
         assert!(self.buffer.is_empty());
     }
 }
 
 /// Formats a request line and headers.
-pub fn head(method: &str, target: &str, headers: &[(&str, &str)]) -> String {
+pub(crate) fn head(method: &str, target: &str, headers: &[(&str, &str)]) -> String {
     let lines: String =
         headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
     format!("{method} {target} HTTP/1.1\r\nHost: localhost\r\n{lines}\r\n")

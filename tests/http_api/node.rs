@@ -40,12 +40,12 @@ use tokio::time::Instant;
 
 use crate::client::{Client, head};
 
-pub const SET: &str = "000000000000000000000000000000ab";
-pub const VERSION_1: &str = "0000000000000001-1";
-pub const VERSION_2: &str = "0000000000000002-1";
-pub const ACKS: Acks = Acks { got: 2, required: 2, n: 3 };
+pub(crate) const SET: &str = "000000000000000000000000000000ab";
+pub(crate) const VERSION_1: &str = "0000000000000001-1";
+pub(crate) const VERSION_2: &str = "0000000000000002-1";
+pub(crate) const ACKS: Acks = Acks { got: 2, required: 2, n: 3 };
 
-pub const UNSCRIPTED: &str = "the scripted node has no response to this call";
+pub(crate) const UNSCRIPTED: &str = "the scripted node has no response to this call";
 
 type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -54,7 +54,7 @@ fn unscripted<'a, T: Send + 'a>() -> BoxFuture<'a, Result<T, TopologyError>> {
 }
 
 /// The scripted outcome of one operation.
-pub enum Step {
+pub(crate) enum Step {
     Found(Shown, usize),
     /// One value with this ETag.
     FoundSet(EtagSet),
@@ -65,7 +65,7 @@ pub enum Step {
     Waits,
 }
 
-pub struct Script {
+pub(crate) struct Script {
     pub memory: Memory,
     steps: Mutex<VecDeque<Step>>,
     pub gets: Mutex<Vec<Get>>,
@@ -96,29 +96,29 @@ pub struct Script {
     pub served_strangers: AtomicU64,
 }
 
-pub fn dot(actor: u64) -> Dot {
+pub(crate) fn dot(actor: u64) -> Dot {
     Dot::new(ActorId::new(actor), 1).expect("in range")
 }
 
-pub fn value(body: impl Into<bytes::Bytes>) -> Value {
+pub(crate) fn value(body: impl Into<bytes::Bytes>) -> Value {
     Value { body: body.into(), ..Value::default() }
 }
 
 /// Written at 1994-11-06T08:49:37.042Z.
-pub fn version(actor: u64, content: Content) -> Version {
+pub(crate) fn version(actor: u64, content: Content) -> Version {
     Version::new(dot(actor), HlcStamp::new(784_111_777_042, 0), content)
 }
 
-pub fn one(body: impl Into<bytes::Bytes>) -> Step {
+pub(crate) fn one(body: impl Into<bytes::Bytes>) -> Step {
     Step::Found(Shown::One(version(1, Content::Value(value(body)))), 1)
 }
 
-pub fn siblings(body: &'static [u8]) -> Step {
+pub(crate) fn siblings(body: &'static [u8]) -> Step {
     Step::Found(Shown::Siblings(siblings_of(body)), 2)
 }
 
 /// A JPEG with metadata, and a tombstone.
-pub fn siblings_of(body: &'static [u8]) -> Vec<Version> {
+pub(crate) fn siblings_of(body: &'static [u8]) -> Vec<Version> {
     let full = Value {
         content_type: Some(Text::from("image/jpeg")),
         content_encoding: Some(Text::from("gzip")),
@@ -128,7 +128,7 @@ pub fn siblings_of(body: &'static [u8]) -> Vec<Version> {
     vec![version(1, Content::Value(full)), version(2, Content::Tombstone)]
 }
 
-pub fn wrote() -> Step {
+pub(crate) fn wrote() -> Step {
     Step::Wrote(WriteAnswer {
         version: dot(1),
         siblings: 1,
@@ -146,11 +146,11 @@ pub fn wrote() -> Step {
 }
 
 /// Two replicas answered, as [`ACKS`] says.
-pub fn answered() -> Reached {
+pub(crate) fn answered() -> Reached {
     Reached { acks: ACKS, ..reached() }
 }
 
-pub fn reached() -> Reached {
+pub(crate) fn reached() -> Reached {
     let report =
         |node: &str, outcome| ReplicaReport { node: NodeId::new(node).expect("valid"), outcome };
     Reached {
@@ -190,7 +190,7 @@ impl Script {
         }
     }
 
-    pub fn then(&self, step: Step) {
+    pub(crate) fn then(&self, step: Step) {
         self.steps.lock().expect("no panic").push_back(step);
     }
 
@@ -198,23 +198,23 @@ impl Script {
         self.steps.lock().expect("no panic").pop_front().unwrap_or_else(|| one("default"))
     }
 
-    pub fn last_write(&self) -> Write {
+    pub(crate) fn last_write(&self) -> Write {
         self.writes.lock().expect("no panic").last().expect("a write").clone()
     }
 
-    pub fn last_get(&self) -> Get {
+    pub(crate) fn last_get(&self) -> Get {
         self.gets.lock().expect("no panic").last().expect("a read").clone()
     }
 
-    pub fn then_list(&self, answer: Result<ListAnswer, ListError>) {
+    pub(crate) fn then_list(&self, answer: Result<ListAnswer, ListError>) {
         self.pages.lock().expect("no panic").push_back((Duration::ZERO, answer));
     }
 
-    pub fn then_list_after(&self, wait: Duration, answer: ListAnswer) {
+    pub(crate) fn then_list_after(&self, wait: Duration, answer: ListAnswer) {
         self.pages.lock().expect("no panic").push_back((wait, Ok(answer)));
     }
 
-    pub fn last_list(&self) -> List {
+    pub(crate) fn last_list(&self) -> List {
         self.lists.lock().expect("no panic").last().expect("a list").clone()
     }
 
@@ -768,7 +768,7 @@ impl Service for Script {
 }
 
 /// The script as an [`Observer`] of the server.
-pub struct Counts(Arc<Script>);
+pub(crate) struct Counts(Arc<Script>);
 
 impl Observer for Counts {
     fn request_finished(
@@ -815,7 +815,7 @@ impl Observer for Counts {
 }
 
 /// A server, for one test.
-pub struct Server {
+pub(crate) struct Server {
     pub address: SocketAddr,
     pub script: Arc<Script>,
     stop: Option<oneshot::Sender<()>>,
@@ -823,28 +823,28 @@ pub struct Server {
 }
 
 /// Limits that no test reaches by accident.
-pub fn limits() -> HttpLimits {
+pub(crate) fn limits() -> HttpLimits {
     HttpLimits { max_value_bytes: 1_000_000, ..HttpLimits::default() }
 }
 
-pub const SHORT: Duration = Duration::from_millis(300);
+pub(crate) const SHORT: Duration = Duration::from_millis(300);
 
 impl Server {
-    pub async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         Self::with(limits()).await
     }
 
-    pub async fn with(limits: HttpLimits) -> Self {
+    pub(crate) async fn with(limits: HttpLimits) -> Self {
         Self::within(Memory::new(512 << 20), limits).await
     }
 
     /// A server with this memory budget for requests.
-    pub async fn within(memory: Memory, limits: HttpLimits) -> Self {
+    pub(crate) async fn within(memory: Memory, limits: HttpLimits) -> Self {
         Self::begin(memory, limits, Origins::default())
     }
 
     /// A server that lets in pages of other origins.
-    pub async fn open_to(origins: Origins, limits: HttpLimits) -> Self {
+    pub(crate) async fn open_to(origins: Origins, limits: HttpLimits) -> Self {
         Self::begin(Memory::new(512 << 20), limits, origins)
     }
 
@@ -862,12 +862,12 @@ impl Server {
         Self { address, script, stop: Some(stop), task }
     }
 
-    pub async fn client(&self) -> Client {
+    pub(crate) async fn client(&self) -> Client {
         Client::connect(self.address).await
     }
 
     /// Sends `count` concurrent requests, and returns how many are accepted.
-    pub async fn answers_at_once(&self, count: usize) -> usize {
+    pub(crate) async fn answers_at_once(&self, count: usize) -> usize {
         let mut clients = Vec::new();
         for _ in 0..count {
             let mut client = self.client().await;
@@ -894,11 +894,11 @@ impl Server {
         }
     }
 
-    pub fn begin_stop(&mut self) {
+    pub(crate) fn begin_stop(&mut self) {
         drop(self.stop.take());
     }
 
-    pub async fn stopped(self) {
+    pub(crate) async fn stopped(self) {
         let limit = Duration::from_secs(10);
         tokio::time::timeout(limit, self.task).await.expect("it stops").expect("no panic");
     }

@@ -20,11 +20,11 @@ use tokio_util::sync::CancellationToken;
 use super::plan::{Mix, Plan, Row};
 
 /// The size of each value, in bytes.
-pub const VALUE_BYTES: u32 = 1_024;
+pub(crate) const VALUE_BYTES: u32 = 1_024;
 
 /// The results of one row.
 #[derive(Debug)]
-pub struct Measured {
+pub(crate) struct Measured {
     /// Successful requests per second.
     pub per_second: f64,
     /// Nanoseconds until the response, counted from when the request was sent or was due.
@@ -47,7 +47,7 @@ impl From<Run> for Measured {
 }
 
 /// An endless closed loop over 64 connections, to be adapted by the caller.
-pub fn running(mix: Mix, addresses: &[SocketAddr], keys: (u64, u64)) -> Running {
+pub(crate) fn running(mix: Mix, addresses: &[SocketAddr], keys: (u64, u64)) -> Running {
     let reads = match mix {
         Mix::Put => 0,
         Mix::Get => 100,
@@ -77,7 +77,7 @@ pub fn running(mix: Mix, addresses: &[SocketAddr], keys: (u64, u64)) -> Running 
 ///
 /// # Errors
 /// Nodes that can't be reached.
-pub async fn finish(plan: Running, stop: CancellationToken) -> anyhow::Result<Run> {
+pub(crate) async fn finish(plan: Running, stop: CancellationToken) -> anyhow::Result<Run> {
     let run = tokio::task::spawn_blocking(move || run(&plan, &stop, &mut |_| {}));
     Ok(run.await.context("the generator failed")??)
 }
@@ -86,7 +86,11 @@ pub async fn finish(plan: Running, stop: CancellationToken) -> anyhow::Result<Ru
 ///
 /// # Errors
 /// Nodes that can't be reached.
-pub async fn measure(row: &Row, addresses: &[SocketAddr], plan: &Plan) -> anyhow::Result<Measured> {
+pub(crate) async fn measure(
+    row: &Row,
+    addresses: &[SocketAddr],
+    plan: &Plan,
+) -> anyhow::Result<Measured> {
     let mut run = running(row.workload.mix, addresses, (0, plan.keys.into()));
     run.target.read_query = row.workload.query.into();
     run.target.write_query = row.workload.query.into();
@@ -100,7 +104,7 @@ pub async fn measure(row: &Row, addresses: &[SocketAddr], plan: &Plan) -> anyhow
 ///
 /// # Errors
 /// If a write fails.
-pub async fn fill(addresses: &[SocketAddr], first: u64, count: u64) -> anyhow::Result<f64> {
+pub(crate) async fn fill(addresses: &[SocketAddr], first: u64, count: u64) -> anyhow::Result<f64> {
     let plan = running(Mix::Put, addresses, (first, count)).to_load(first, count);
     let stored: Measured = finish(plan, CancellationToken::new()).await?.into();
     anyhow::ensure!(stored.errors.is_empty(), "can't store the values: {:?}", stored.errors);

@@ -17,11 +17,11 @@ use super::plan::{Mix, Plan, Row, Workload};
 
 /// The measured limit for each row.
 #[derive(Debug, Default)]
-pub struct Limits(Vec<(Row, Measured)>);
+pub(crate) struct Limits(Vec<(Row, Measured)>);
 
 impl Limits {
     /// Returns the limit for the row's request mix and number of connections.
-    pub fn of(&self, row: &Row) -> Option<&Measured> {
+    pub(crate) fn of(&self, row: &Row) -> Option<&Measured> {
         let is_same = |limit: &Row| {
             (limit.workload.mix, limit.connections) == (row.workload.mix, row.connections)
         };
@@ -29,7 +29,7 @@ impl Limits {
     }
 
     /// Iterates in the order of measurement.
-    pub fn iter(&self) -> impl Iterator<Item = (&Row, &Measured)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Row, &Measured)> {
         self.0.iter().map(|(row, measured)| (row, measured))
     }
 }
@@ -38,7 +38,7 @@ impl Limits {
 ///
 /// # Errors
 /// If the server can't start, or the generator can't reach it.
-pub async fn measure_limits(rows: &[Row], plan: &Plan) -> anyhow::Result<Limits> {
+pub(crate) async fn measure_limits(rows: &[Row], plan: &Plan) -> anyhow::Result<Limits> {
     let server = Server::start()?;
     let mut limits = Limits::default();
     for row in rows.iter().map(limit_of) {
@@ -61,7 +61,7 @@ fn limit_of(row: &Row) -> Row {
 
 /// The server that stores nothing. It has its own threads, one per processor.
 #[derive(Debug)]
-pub struct Server {
+pub(crate) struct Server {
     pub address: SocketAddr,
     runtime: Option<Runtime>,
 }
@@ -71,7 +71,7 @@ impl Server {
     ///
     /// # Errors
     /// No free port, or no threads.
-    pub fn start() -> anyhow::Result<Self> {
+    pub(crate) fn start() -> anyhow::Result<Self> {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;

@@ -10,7 +10,7 @@ const KEYS: u32 = 10_000;
 const CONNECTIONS: [u32; 3] = [1, 16, 64];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mix {
+pub(crate) enum Mix {
     Put,
     Get,
     /// Reads and writes, with equal probability.
@@ -19,7 +19,7 @@ pub enum Mix {
 
 /// Requests of one kind.
 #[derive(Clone, Copy, Debug)]
-pub struct Workload {
+pub(crate) struct Workload {
     /// The label in the table.
     pub name: &'static str,
     pub mix: Mix,
@@ -29,14 +29,14 @@ pub struct Workload {
 
 /// One measurement: a line of the table.
 #[derive(Clone, Copy, Debug)]
-pub struct Row {
+pub(crate) struct Row {
     pub workload: Workload,
     pub connections: u32,
 }
 
 /// The duration, size and rows of a run.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// Load before the measurement begins.
     pub warm_up: Duration,
     /// The duration of the measurement.
@@ -53,7 +53,7 @@ impl Plan {
     ///
     /// # Errors
     /// If a variable is not a number of seconds.
-    pub fn from_environment() -> anyhow::Result<Self> {
+    pub(crate) fn from_environment() -> anyhow::Result<Self> {
         let arguments: Vec<String> = std::env::args().skip(1).collect();
         let is_given = |name: &str| arguments.iter().any(|argument| argument == name);
         let filter = arguments.iter().find(|argument| !argument.starts_with('-')).cloned();
@@ -91,7 +91,7 @@ fn seconds(variable: &str, default: f64) -> anyhow::Result<Duration> {
 
 /// Returns one row for each combination of workload and connection count. Skips workloads that don't match the plan's
 /// filter.
-pub fn rows(workloads: &[Workload], plan: &Plan) -> Vec<Row> {
+pub(crate) fn rows(workloads: &[Workload], plan: &Plan) -> Vec<Row> {
     let wanted = |workload: &&Workload| {
         plan.filter.as_ref().is_none_or(|filter| workload.name.contains(filter.as_str()))
     };

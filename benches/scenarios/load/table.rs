@@ -9,14 +9,14 @@ use super::limit::Limits;
 use super::plan::Row;
 
 #[derive(Debug)]
-pub struct Table {
+pub(crate) struct Table {
     limits: Limits,
     failed: u64,
 }
 
 impl Table {
     /// Prints the title, the header and the limits.
-    pub fn begin(title: &str, limits: Limits) -> Self {
+    pub(crate) fn begin(title: &str, limits: Limits) -> Self {
         println!("\n{title}\n");
         println!(
             "{:<22} {:>5} {:>9} {:>9} {:>9} {:>8} {:>8} {:>8} {:>8}  errors",
@@ -30,7 +30,7 @@ impl Table {
     }
 
     /// Prints a line.
-    pub fn add(&mut self, row: &Row, measured: &Measured) {
+    pub(crate) fn add(&mut self, row: &Row, measured: &Measured) {
         let figures = Figures::of(measured);
         let ratios = self.limits.of(row).map_or_else(
             || format!("{:>8} {:>8} {:>8}", "", "", ""),
@@ -51,7 +51,7 @@ impl Table {
     ///
     /// # Errors
     /// If a request was answered with an error.
-    pub fn end(self) -> anyhow::Result<()> {
+    pub(crate) fn end(self) -> anyhow::Result<()> {
         ensure!(self.failed == 0, "{} requests were answered with an error", self.failed);
         Ok(())
     }

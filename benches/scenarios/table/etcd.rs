@@ -11,7 +11,7 @@ use super::VALUE_BYTES;
 /// The windows of HTTP/2 are so large that no request waits for them.
 const WINDOW_BYTES: u32 = 16 << 20;
 
-pub async fn connect(socket: TcpStream) -> anyhow::Result<SendRequest<Bytes>> {
+pub(super) async fn connect(socket: TcpStream) -> anyhow::Result<SendRequest<Bytes>> {
     let mut builder = h2::client::Builder::new();
     builder.initial_connection_window_size(WINDOW_BYTES).initial_window_size(WINDOW_BYTES);
     let (node, connection) = builder.handshake(socket).await?;
@@ -20,7 +20,7 @@ pub async fn connect(socket: TcpStream) -> anyhow::Result<SendRequest<Bytes>> {
 }
 
 /// Writes a value, or reads the key linearizably.
-pub async fn call(
+pub(super) async fn call(
     node: &mut SendRequest<Bytes>,
     key: &str,
     value: Option<&[u8]>,

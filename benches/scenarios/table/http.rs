@@ -7,19 +7,19 @@ use anyhow::{Context as _, ensure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-pub struct BucketConnection {
+pub(super) struct BucketConnection {
     socket: TcpStream,
     bucket: String,
     buffer: Vec<u8>,
 }
 
 impl BucketConnection {
-    pub fn new(socket: TcpStream, bucket: &str) -> Self {
+    pub(super) fn new(socket: TcpStream, bucket: &str) -> Self {
         Self { socket, bucket: bucket.to_owned(), buffer: Vec::with_capacity(8 << 10) }
     }
 
     /// Writes a value, or reads the key.
-    pub async fn call(
+    pub(super) async fn call(
         &mut self,
         key: &str,
         value: Option<&[u8]>,

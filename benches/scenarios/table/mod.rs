@@ -6,7 +6,7 @@
 
 mod etcd;
 mod http;
-pub mod relay;
+pub(super) mod relay;
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -59,7 +59,7 @@ fn arguments() -> Vec<String> {
     std::env::args().skip(1).filter(|it| !it.starts_with("--")).collect()
 }
 
-pub fn main() -> anyhow::Result<()> {
+pub(super) fn main() -> anyhow::Result<()> {
     let words = arguments();
     let [store, mix, keys, requests, seconds, rate, ports @ ..] = &words[..] else {
         bail!(

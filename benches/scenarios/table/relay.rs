@@ -10,7 +10,7 @@ use anyhow::bail;
 
 /// Passes connections from ports of 127.0.0.1 to the same ports of 127.0.0.2, until it is killed. Arguments: the delay in
 /// each direction in microseconds, and the ports.
-pub fn main() -> anyhow::Result<()> {
+pub(crate) fn main() -> anyhow::Result<()> {
     let words = super::arguments();
     let [delay_us, ports @ ..] = &words[..] else { bail!("give the delay and the ports") };
     let delay = Duration::from_micros(delay_us.parse()?);

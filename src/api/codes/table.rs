@@ -407,11 +407,10 @@ pub static ABOUT: [About; 67] = [
         Code::UpgradeUnfinished,
         "upgrade-unfinished",
         StatusCode::CONFLICT,
-        "The cluster's upgrade is not finished",
+        "An upgrade is not finished",
         [
-            "Until all nodes run the new release and none needs to go back, the cluster uses only the features of \
-             the previous release.",
-            "Run `starling cluster upgrade` to see what is missing; --finish ends the rollback window.",
+            "The upgrade can't be finished yet, or another site has not finished its upgrade to 0.6.0.",
+            "Run `starling cluster upgrade` in that cluster to see what is missing.",
         ],
     ),
     about(

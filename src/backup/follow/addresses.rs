@@ -8,7 +8,7 @@ use starling_admin::client::{Client, Endpoints};
 use starling_admin::errors::WrongUsage;
 use starling_api::cluster::{ClusterView, NodeRole};
 
-pub struct Addresses<'a> {
+pub(super) struct Addresses<'a> {
     pub endpoints: &'a Endpoints,
     given: Vec<String>,
     /// The URLs of the other members.
@@ -17,7 +17,7 @@ pub struct Addresses<'a> {
 }
 
 impl<'a> Addresses<'a> {
-    pub fn new(endpoints: &'a Endpoints) -> anyhow::Result<Self> {
+    pub(super) fn new(endpoints: &'a Endpoints) -> anyhow::Result<Self> {
         let given = endpoints.urls();
         ensure!(!given.is_empty(), WrongUsage("--node needs the address of a node".into()));
         let addresses =
@@ -26,14 +26,14 @@ impl<'a> Addresses<'a> {
     }
 
     /// Makes new clients. That reads the token and the certificates again, which may have been renewed.
-    pub fn connect(&self) -> anyhow::Result<()> {
+    pub(super) fn connect(&self) -> anyhow::Result<()> {
         let members = self.members.borrow();
         let clients = self.given.iter().chain(&*members).map(|url| self.endpoints.client_at(url));
         self.clients.replace(clients.collect::<anyhow::Result<_>>()?);
         Ok(())
     }
 
-    pub fn learn(&self, view: &ClusterView) -> anyhow::Result<()> {
+    pub(super) fn learn(&self, view: &ClusterView) -> anyhow::Result<()> {
         let members = view.nodes.iter().filter(|node| node.role == NodeRole::Member);
         let mut urls = Vec::from_iter(
             members.filter_map(|node| Some(self.endpoints.url_of(node.http.as_ref()?))),
@@ -43,7 +43,7 @@ impl<'a> Addresses<'a> {
     }
 
     /// All nodes, for a backup.
-    pub fn all(&self) -> Endpoints {
+    pub(super) fn all(&self) -> Endpoints {
         let node = [&self.given[..], &self.members.borrow()].concat().join(",");
         // A lone node may be reachable only at the address that was given.
         if self.members.borrow().len() < 2 {
@@ -54,13 +54,13 @@ impl<'a> Addresses<'a> {
     }
 
     /// The client for a turn. Turns go round all nodes.
-    pub fn client(&self, turn: usize) -> Client {
+    pub(super) fn client(&self, turn: usize) -> Client {
         let clients = self.clients.borrow();
         clients[turn % clients.len()].clone()
     }
 
     /// Whether the operator has named this turn's node. Another cluster may have taken over the address of a member.
-    pub fn is_given(&self, turn: usize) -> bool {
+    pub(super) fn is_given(&self, turn: usize) -> bool {
         turn % self.clients.borrow().len() < self.given.len()
     }
 }

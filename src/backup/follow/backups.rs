@@ -25,7 +25,7 @@ const MOST_PAUSE: Duration = Duration::from_secs(600);
 
 /// How often backups are made, and how far they have to reach back.
 #[derive(Clone, Copy)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     pub every: Ttl,
     pub keep: Ttl,
 }
@@ -96,7 +96,7 @@ async fn own_backups(target: &BackupTarget, cluster: &str) -> anyhow::Result<Vec
 
 /// The recorders' backups that later ones make unnecessary. Those have to reach back by their dates and by their number,
 /// so that neither another schedule, nor a pause, nor a wrong clock deletes a backup early.
-pub async fn outdated(
+pub(crate) async fn outdated(
     target: &BackupTarget,
     cluster: &str,
     Schedule { every, keep }: Schedule,

@@ -41,7 +41,7 @@ const LEAST_CHECKED_FILES: usize = 16;
 const MOST_BUFFERED_BYTES: usize = 48 << 20;
 
 /// Follows a bucket until it is no longer wanted or claimed, or its history has to be opened again. Returns the bucket.
-pub async fn follow(follower: &Follower<'_>, bucket: Bucket) -> Bucket {
+pub(super) async fn follow(follower: &Follower<'_>, bucket: Bucket) -> Bucket {
     let history = History {
         target: follower.target,
         cluster: follower.cluster.id.clone(),

@@ -37,7 +37,7 @@ struct OtherNote {
 }
 
 /// All times are uptimes, which go on while the machine is suspended.
-pub struct Claims<'a> {
+pub(super) struct Claims<'a> {
     target: &'a BackupTarget,
     cluster: String,
     /// Names the note. It changes regularly, because some servers limit the versions of an object.
@@ -57,7 +57,7 @@ pub struct Claims<'a> {
 }
 
 impl<'a> Claims<'a> {
-    pub fn new(
+    pub(super) fn new(
         target: &'a BackupTarget,
         cluster: &str,
         workspace: &Workspace,
@@ -82,18 +82,18 @@ impl<'a> Claims<'a> {
         })
     }
 
-    pub fn holds(&self, bucket: &Bucket) -> bool {
+    pub(super) fn holds(&self, bucket: &Bucket) -> bool {
         self.held.borrow().contains(bucket)
     }
 
     /// A number that changes whenever another follower may have had the buckets. `None` while one may have them.
-    pub fn term(&self) -> Option<u64> {
+    pub(super) fn term(&self) -> Option<u64> {
         (uptime() < self.trusted_until.get()).then(|| self.term.get())
     }
 
     /// Fails if a target's folder has lost this follower's note. Files would otherwise go to the disk below an unmounted one,
     /// or continue a history that the folder lacks.
-    pub fn refuse_vanished(&self) -> anyhow::Result<()> {
+    pub(super) fn refuse_vanished(&self) -> anyhow::Result<()> {
         let note = self.target.folder().map(|root| root.join(self.path().as_ref()));
         let Some(note) = note.filter(|note| self.term.get() > 0 && !note.exists()) else {
             return Ok(());
@@ -124,17 +124,17 @@ impl<'a> Claims<'a> {
         note_path(&self.cluster, self.id.get())
     }
 
-    pub fn end_of(&self, bucket: &Bucket) -> HistoryEnd {
+    pub(super) fn end_of(&self, bucket: &Bucket) -> HistoryEnd {
         self.note.borrow().ends.get(bucket).copied().unwrap_or_default()
     }
 
     /// Sets a bucket's end for the next note.
-    pub fn set_end(&self, bucket: &Bucket, end: HistoryEnd) {
+    pub(super) fn set_end(&self, bucket: &Bucket, end: HistoryEnd) {
         self.note.borrow_mut().ends.insert(bucket.clone(), end);
     }
 
     /// Notes which buckets were dropped, or have their changes off.
-    pub fn note_off(&self, is_off: impl Fn(&Bucket) -> bool) {
+    pub(super) fn note_off(&self, is_off: impl Fn(&Bucket) -> bool) {
         self.note
             .borrow_mut()
             .ends
@@ -143,17 +143,17 @@ impl<'a> Claims<'a> {
     }
 
     /// The times of the idle buckets' marks that the next note will have.
-    pub fn quiet_marks(&self) -> Vec<(Bucket, u64)> {
+    pub(super) fn quiet_marks(&self) -> Vec<(Bucket, u64)> {
         let mark = |bucket: &Bucket| Some((bucket.clone(), self.end_of(bucket).quiet?.ended_ms));
         self.held.borrow().iter().filter_map(mark).collect()
     }
 
-    pub fn is_due(&self, needed: &BTreeSet<Bucket>) -> bool {
+    pub(super) fn is_due(&self, needed: &BTreeSet<Bucket>) -> bool {
         uptime() >= self.due.get() || *needed != *self.needed.borrow()
     }
 
     /// Claims these buckets, and stores the note. Returns those that other followers have.
-    pub async fn renew(
+    pub(super) async fn renew(
         &self,
         needed: &BTreeSet<Bucket>,
         workspace: &Workspace,
@@ -194,7 +194,7 @@ impl<'a> Claims<'a> {
     }
 
     /// Stores the last note, so that another follower takes over at once.
-    pub async fn give_up(&self) -> anyhow::Result<()> {
+    pub(super) async fn give_up(&self) -> anyhow::Result<()> {
         self.remove_former().await;
         self.note.borrow_mut().has_stopped = true;
         self.store(BTreeSet::new()).await

@@ -21,14 +21,14 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(30);
 
 /// The time in a response of `GET /v1/cluster`.
 #[derive(Clone, Copy, Debug)]
-pub struct ReportedTime {
+pub(super) struct ReportedTime {
     time: OffsetDateTime,
     asked: Instant,
 }
 
 impl ReportedTime {
     /// Corrects the time if the view says how far the node's clock is from the others.
-    pub fn of(view: &ClusterView, asked: Instant) -> anyhow::Result<Self> {
+    pub(super) fn of(view: &ClusterView, asked: Instant) -> anyhow::Result<Self> {
         let time =
             OffsetDateTime::parse(&view.time, &Rfc3339).context("the node's time can't be read")?;
         let own = view.nodes.iter().find(|node| node.id == view.this_node);
@@ -42,17 +42,17 @@ impl ReportedTime {
     }
 
     /// Whether a clock has shown this time since the request began.
-    pub fn agrees_with(self, clock: NodeClock) -> bool {
+    pub(super) fn agrees_with(self, clock: NodeClock) -> bool {
         (clock.now() - self.asked.elapsed() - MARGIN..clock.now() + MARGIN).contains(&self.time)
     }
 
     /// Call it right after the response.
-    pub fn clock(self, progress: &Progress) -> NodeClock {
+    pub(super) fn clock(self, progress: &Progress) -> NodeClock {
         NodeClock::of_response(self.time, self.asked.elapsed(), progress)
     }
 }
 
-pub struct MarkClock {
+pub(super) struct MarkClock {
     clock: Cell<NodeClock>,
     /// When a node last confirmed it.
     confirmed: Cell<Instant>,
@@ -60,7 +60,7 @@ pub struct MarkClock {
 }
 
 impl MarkClock {
-    pub fn new(clock: NodeClock, progress: &Progress) -> Self {
+    pub(super) fn new(clock: NodeClock, progress: &Progress) -> Self {
         Self {
             clock: Cell::new(clock),
             confirmed: Cell::new(Instant::now()),
@@ -68,12 +68,12 @@ impl MarkClock {
         }
     }
 
-    pub const fn get(&self) -> NodeClock {
+    pub(super) const fn get(&self) -> NodeClock {
         self.clock.get()
     }
 
     /// Adopts another time at once if this machine has it too. Otherwise one node's clock may have jumped, so it waits.
-    pub fn compare(&self, reported: ReportedTime) {
+    pub(super) fn compare(&self, reported: ReportedTime) {
         if !reported.agrees_with(self.get()) {
             if !reported.agrees_with(NodeClock::local())
                 && self.confirmed.get().elapsed() < NOTICED_WITHIN

@@ -26,26 +26,26 @@ pub struct Event<'a> {
 
 pub type EventLog = Box<dyn Fn(Event<'_>)>;
 
-pub struct Events {
+pub(super) struct Events {
     pub log: EventLog,
     pub metrics: FollowerMetrics,
 }
 
 impl Events {
-    pub fn tell(&self, name: &str, bucket: Option<&Bucket>, message: &str) {
+    pub(super) fn tell(&self, name: &str, bucket: Option<&Bucket>, message: &str) {
         (self.log)(Event { name, bucket, message });
     }
 }
 
 /// The place of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub(super) enum Side {
     Cluster,
     Target,
 }
 
 /// Counts the failures of a step that is repeated, and logs when they begin and end.
-pub struct Trouble<'a> {
+pub(super) struct Trouble<'a> {
     events: &'a Events,
     side: Side,
     bucket: Option<&'a Bucket>,
@@ -55,15 +55,15 @@ pub struct Trouble<'a> {
 }
 
 impl<'a> Trouble<'a> {
-    pub const fn new(events: &'a Events, side: Side, bucket: Option<&'a Bucket>) -> Self {
+    pub(super) const fn new(events: &'a Events, side: Side, bucket: Option<&'a Bucket>) -> Self {
         Self { events, side, bucket, due: None, has_told: false }
     }
 
-    pub const fn is_failing(&self) -> bool {
+    pub(super) const fn is_failing(&self) -> bool {
         self.due.is_some()
     }
 
-    pub fn check<T>(&mut self, outcome: anyhow::Result<T>) -> Option<T> {
+    pub(super) fn check<T>(&mut self, outcome: anyhow::Result<T>) -> Option<T> {
         if let Err(error) = &outcome {
             self.events.metrics.count_failure(self.side);
             let (now, grace) = (

@@ -12,7 +12,7 @@ use crate::history::timeline::{ListedFile, Timeline};
 use starling_server::backup::ScratchMap;
 
 /// One round of upkeep.
-pub struct Keeping<'a> {
+pub(super) struct Keeping<'a> {
     pub timeline: &'a Timeline<'a>,
     /// The present, on the scale of [`FileName::followed_ms`].
     pub followed_ms: u64,
@@ -29,7 +29,7 @@ impl Keeping<'_> {
     }
 
     /// Deletes the files that no moment of the window needs, once the copy that replaces them has proved sound.
-    pub async fn delete_unused(&self) -> anyhow::Result<()> {
+    pub(super) async fn delete_unused(&self) -> anyhow::Result<()> {
         let Timeline { history, files, listed, .. } = self.timeline;
         let Some(oldest) = self.last_older_than(self.keep_ms) else { return Ok(()) };
         let first = files[self.timeline.run_start(oldest)].name.rank();
@@ -44,13 +44,13 @@ impl Keeping<'_> {
     }
 
     /// Whether the window begins in the last run. Upkeep reads only the run in which it begins.
-    pub fn is_in_last_run(&self) -> bool {
+    pub(super) fn is_in_last_run(&self) -> bool {
         self.last_older_than(self.keep_ms)
             >= Some(self.timeline.run_start(self.timeline.files.len() - 1))
     }
 
     /// The index of the file before which a new copy is due.
-    pub fn due_copy(&self) -> Option<usize> {
+    pub(super) fn due_copy(&self) -> Option<usize> {
         let Timeline { files, listed, .. } = self.timeline;
         let oldest = self.last_older_than(self.keep_ms)?;
         let start = self.timeline.run_start(oldest);
@@ -69,7 +69,7 @@ impl Keeping<'_> {
     }
 
     /// Stores the state before a file as a copy. Each attempt makes the same parts.
-    pub async fn copy_before(&self, file: usize, seen: ScratchMap) -> anyhow::Result<()> {
+    pub(super) async fn copy_before(&self, file: usize, seen: ScratchMap) -> anyhow::Result<()> {
         let (timeline, history) = (self.timeline, &self.timeline.history);
         let (replaces, mut previous) = (timeline.files[file].name.predecessor(), FileId::default());
         let mut store = async |part: &mut FileBuilder, is_last| {

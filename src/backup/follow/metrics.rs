@@ -28,7 +28,7 @@ const LONGEST_CONNECTION: Duration = Duration::from_secs(10);
 const MOST_CONNECTIONS: usize = 32;
 
 #[derive(Clone)]
-pub struct FollowerMetrics {
+pub(super) struct FollowerMetrics {
     clock: NodeClock,
     /// The latest stored moment of each bucket by that clock. Without one, the time at which the bucket was found.
     latest_ms: Arc<Mutex<BTreeMap<Bucket, u64>>>,
@@ -38,7 +38,7 @@ pub struct FollowerMetrics {
 
 impl FollowerMetrics {
     /// Creates the metrics. With an address, serves them until the process ends.
-    pub async fn serve(address: Option<&str>) -> anyhow::Result<Self> {
+    pub(super) async fn serve(address: Option<&str>) -> anyhow::Result<Self> {
         let (latest_ms, buckets, failures) = Default::default();
         let metrics = Self { clock: NodeClock::local(), latest_ms, buckets, failures };
         // A counter has to exist before its first failure, or Prometheus sees no increase.
@@ -60,12 +60,12 @@ impl FollowerMetrics {
             .clone()
     }
 
-    pub fn count_failure(&self, side: Side) {
+    pub(super) fn count_failure(&self, side: Side) {
         self.failures_of(side).inc();
     }
 
     /// Sets the number of all buckets, and those whose histories this follower is responsible for.
-    pub fn set_buckets(&self, count: usize, own: &BTreeSet<&Bucket>) {
+    pub(super) fn set_buckets(&self, count: usize, own: &BTreeSet<&Bucket>) {
         self.buckets.set(count as i64);
         let (mut latest_ms, now_ms) = (self.latest_ms.lock(), self.clock.now_ms());
         latest_ms.retain(|bucket, _| own.contains(bucket));
@@ -75,11 +75,11 @@ impl FollowerMetrics {
     }
 
     /// Notes the age of a bucket's latest moment in the target.
-    pub fn set_age(&self, bucket: &Bucket, age_ms: u64) {
+    pub(super) fn set_age(&self, bucket: &Bucket, age_ms: u64) {
         self.latest_ms.lock().insert(bucket.clone(), self.clock.now_ms().saturating_sub(age_ms));
     }
 
-    pub fn ages_ms(&self) -> BTreeMap<Bucket, u64> {
+    pub(super) fn ages_ms(&self) -> BTreeMap<Bucket, u64> {
         let now_ms = self.clock.now_ms();
         self.latest_ms
             .lock()

@@ -32,7 +32,7 @@ const MOST_PATIENCE: Duration = Duration::from_secs(60);
 /// The fields of a bucket that are not its properties.
 const VOLATILE: [&str; 4] = ["used_bytes", "group", "next_n", "last_drop"];
 
-pub struct ClusterFacts {
+pub(super) struct ClusterFacts {
     pub id: String,
     pub default_n: u8,
     pub clock: NodeClock,
@@ -40,7 +40,11 @@ pub struct ClusterFacts {
 
 impl ClusterFacts {
     /// Reads a response that has just arrived.
-    pub fn of(view: &ClusterView, asked: Instant, progress: &Progress) -> anyhow::Result<Self> {
+    pub(super) fn of(
+        view: &ClusterView,
+        asked: Instant,
+        progress: &Progress,
+    ) -> anyhow::Result<Self> {
         let clock = ReportedTime::of(view, asked)?.clock(progress);
         Ok(Self { id: view.cluster_id.clone(), default_n: view.replication_factor, clock })
     }
@@ -68,7 +72,7 @@ async fn cluster_view(
 }
 
 /// Checks the arguments against the cluster, and names the buckets that are left out.
-pub async fn check_start(
+pub(super) async fn check_start(
     endpoints: &Endpoints,
     options: &FollowOptions,
     events: &Events,
@@ -135,24 +139,24 @@ fn properties_in(mut view: Value) -> Option<Value> {
     (view["changes"] == true && view["dropping"].is_null()).then_some(view)
 }
 
-pub enum ClusterNews {
+pub(super) enum ClusterNews {
     Same(UntypedBuckets),
     OtherCluster(ClusterFacts),
 }
 
 /// Asks one node until that fails, and then the next one.
-pub struct NodeRotation<'a> {
+pub(super) struct NodeRotation<'a> {
     nodes: &'a Addresses<'a>,
     current: usize,
     patience: Duration,
 }
 
 impl<'a> NodeRotation<'a> {
-    pub const fn new(nodes: &'a Addresses<'a>) -> Self {
+    pub(super) const fn new(nodes: &'a Addresses<'a>) -> Self {
         Self { nodes, current: 0, patience: FIRST_PATIENCE }
     }
 
-    pub const fn turn(&mut self) {
+    pub(super) const fn turn(&mut self) {
         self.current += 1;
     }
 
@@ -175,7 +179,11 @@ impl<'a> NodeRotation<'a> {
     }
 
     /// Fetches the buckets of a cluster, and compares the clock with the node's.
-    pub async fn look(&mut self, cluster: &str, clock: &MarkClock) -> anyhow::Result<ClusterNews> {
+    pub(super) async fn look(
+        &mut self,
+        cluster: &str,
+        clock: &MarkClock,
+    ) -> anyhow::Result<ClusterNews> {
         let (mut view, asked) = self.cluster().await?;
         if view.cluster_id != cluster {
             ensure!(
@@ -197,7 +205,11 @@ impl<'a> NodeRotation<'a> {
     }
 
     /// Fetches a bucket's properties after a reset. Fails if the reset has come from another cluster.
-    pub async fn properties(&mut self, bucket: &Bucket, cluster: &str) -> anyhow::Result<Value> {
+    pub(super) async fn properties(
+        &mut self,
+        bucket: &Bucket,
+        cluster: &str,
+    ) -> anyhow::Result<Value> {
         let view = self.get(&format!("/v1/buckets/{bucket}")).await?;
         ensure!(
             self.cluster().await?.0.cluster_id == cluster,
@@ -207,7 +219,7 @@ impl<'a> NodeRotation<'a> {
     }
 
     /// Tells the cluster how old the latest stored moments are. Returns false if the token lacks the right.
-    pub async fn report(&mut self, report: &HistoryReport) -> anyhow::Result<bool> {
+    pub(super) async fn report(&mut self, report: &HistoryReport) -> anyhow::Result<bool> {
         let response = self.send(|node| node.request("POST", "/v1/histories").json(report)).await?;
         let is_forbidden = response.status == StatusCode::FORBIDDEN;
         ensure!(response.status.is_success() || is_forbidden, problem(&response));
@@ -215,7 +227,7 @@ impl<'a> NodeRotation<'a> {
     }
 
     /// Fetches the page after a position. Without a valid one, the page is a reset. `None` if it needs a larger size.
-    pub async fn page(
+    pub(super) async fn page(
         &mut self,
         bucket: &Bucket,
         mut position: Option<&str>,

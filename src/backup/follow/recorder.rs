@@ -10,7 +10,7 @@ use crate::history::file::{Change, FileBuilder, FileHead, GAP_MS, Mark};
 use crate::history::names::{FileId, FileKind, FileName, TimeSpan};
 use crate::history::timeline::Timeline;
 
-pub struct Recorder {
+pub(super) struct Recorder {
     folder: String,
     started: Instant,
     followed_before_ms: u64,
@@ -32,7 +32,7 @@ pub struct Recorder {
 
 impl Recorder {
     /// Continues a history. `head` is that of its tip; without one, the first page has to be a reset.
-    pub fn new(timeline: &Timeline<'_>, head: Option<FileHead>) -> Self {
+    pub(super) fn new(timeline: &Timeline<'_>, head: Option<FileHead>) -> Self {
         let followed = timeline.listed.iter().map(|file| file.name.followed_ms());
         let quiet = timeline.quiet().filter(|_| head.is_some());
         let mut recorder = Self {
@@ -55,28 +55,28 @@ impl Recorder {
         recorder
     }
 
-    pub const fn head(&self) -> &FileHead {
+    pub(super) const fn head(&self) -> &FileHead {
         &self.head
     }
 
-    pub fn followed_ms(&self) -> u64 {
+    pub(super) fn followed_ms(&self) -> u64 {
         self.followed_before_ms + self.started.elapsed().as_millis() as u64
     }
 
     /// The size of all that is not stored yet.
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.builder.bytes() + self.sealed.iter().map(|(_, content)| content.len()).sum::<usize>()
     }
 
     /// The latest mark, if all files are stored and nothing has changed since.
-    pub fn quiet(&self) -> Option<Mark> {
+    pub(super) fn quiet(&self) -> Option<Mark> {
         self.head
             .last_mark
             .filter(|_| self.ends_quietly && !self.has_news && self.sealed.is_empty())
     }
 
     /// Begins a copy of all keys. Its first page has to follow before the file is sealed.
-    pub fn reset(&mut self, properties: Value, default_n: u8) {
+    pub(super) fn reset(&mut self, properties: Value, default_n: u8) {
         if self.has_news || !self.head.marks.is_empty() {
             self.seal();
         }
@@ -85,7 +85,7 @@ impl Recorder {
     }
 
     /// Sets the properties for later marks. `exact` changes only with a reset, so such properties are of another run.
-    pub fn set_properties(&mut self, properties: &Value) {
+    pub(super) fn set_properties(&mut self, properties: &Value) {
         if *properties != self.head.properties
             && properties["exact"] == self.head.properties["exact"]
         {
@@ -95,7 +95,7 @@ impl Recorder {
     }
 
     /// Adds the changes of a page, and the position after them.
-    pub fn add(&mut self, changes: Vec<Change>, position: String) {
+    pub(super) fn add(&mut self, changes: Vec<Change>, position: String) {
         for change in changes {
             self.builder.push(&change);
             (self.head.has_changed, self.has_news) = (true, true);
@@ -108,7 +108,7 @@ impl Recorder {
     }
 
     /// Notes that the last page has caught up.
-    pub fn mark(&mut self, mut mark: Mark) {
+    pub(super) fn mark(&mut self, mut mark: Mark) {
         // The response was held up, so its state may be much older than its end.
         if mark.ended_ms > mark.begun_ms + GAP_MS {
             return;
@@ -135,7 +135,7 @@ impl Recorder {
     }
 
     /// Ends the open file if it has news. With `saves_position`, a new position counts as news.
-    pub fn flush(&mut self, saves_position: bool) {
+    pub(super) fn flush(&mut self, saves_position: bool) {
         if self.has_news || (saves_position && self.has_new_position) {
             self.seal();
         }

@@ -18,7 +18,7 @@ struct Retention {
 
 /// Returns the target's retention, after a follower's options have changed it. Call it before each deletion, because the
 /// target may have been swapped, or another follower may have raised it.
-pub async fn settle(target: &BackupTarget, options: &FollowOptions) -> anyhow::Result<Ttl> {
+pub(super) async fn settle(target: &BackupTarget, options: &FollowOptions) -> anyhow::Result<Ttl> {
     let asked = options.keep;
     let stored = target.read::<Retention>(&PATH.into()).await?.sound().map(|it| it.keep);
     let remembered = match stored {

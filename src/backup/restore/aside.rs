@@ -47,7 +47,7 @@ impl AsideWrite {
 }
 
 impl Aside {
-    pub fn add(&mut self, key: Key, operation: Value) {
+    pub(super) fn add(&mut self, key: Key, operation: Value) {
         self.count += 1;
         self.bytes += operation.to_string().len();
         if self.fits() {
@@ -60,7 +60,7 @@ impl Aside {
     }
 
     /// Writes the keys that the bucket takes together, and names the others. Returns how many it has written.
-    pub async fn write(mut self, client: &Client, bucket: &Bucket) -> anyhow::Result<u64> {
+    pub(super) async fn write(mut self, client: &Client, bucket: &Bucket) -> anyhow::Result<u64> {
         let written = if self.fits() { self.write_together(client, bucket).await? } else { 0 };
         if written < self.count {
             let keys = counted((self.count - written) as u64, "key", "keys");

@@ -69,7 +69,7 @@ impl Restored {
 }
 
 /// The buckets whose histories a restore has left out, each with its state and the cause.
-pub type LeftOut = BTreeMap<Bucket, String>;
+pub(super) type LeftOut = BTreeMap<Bucket, String>;
 
 /// The end of a restore that has begun to write.
 pub struct RestoreEnd {

@@ -20,14 +20,14 @@ use starling_api::batch::{KeyName, WRITTEN};
 use starling_import::Limits;
 use starling_types::{Bucket, Key, Ttl};
 
-pub const WRITTEN_MEANWHILE: &str =
+pub(super) const WRITTEN_MEANWHILE: &str =
     "a client wrote it during the undo, and that write stays; check its value";
 const CHANGED_LATER: &str = "it was changed after --to";
 const NO_FIELDS: &str =
     "it was changed after --to, and was not always one JSON object of up to 50,000 fields";
 const EXPIRED_LATER: &str = "it expired or was deleted after --to; --with-deleted puts it back";
 const GONE_LATER: &str = "it was written or deleted after --to, and has no value now; `starling backup history` shows its states";
-pub const MAYBE_DELETED: &str =
+pub(super) const MAYBE_DELETED: &str =
     "a client may have deleted it again after --to; --with-deleted puts it back";
 
 /// A node computes an expiry date from the remaining time, so a value that was put back has a slightly different one.
@@ -38,7 +38,7 @@ const NO_DRIFT: &RangeInclusive<i128> = &(0..=0);
 const MOST_VALUE_BYTES: usize = 15 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyAction {
+pub(super) enum KeyAction {
     /// The window has changed nothing in it, or all its changes are skipped.
     Nothing,
     /// It has changed, but not in a field of `--field`.
@@ -67,7 +67,7 @@ impl Difference {
 }
 
 #[derive(Debug)]
-pub struct KeyPlan {
+pub(super) struct KeyPlan {
     pub key: Key,
     pub action: KeyAction,
     /// The writes, in their order. The first is conditional, and the others add siblings.
@@ -95,7 +95,7 @@ impl KeyPlan {
 
     /// Corrects a written plan by the one that a read after the write has led to. That plan is never carried out, because
     /// it could overwrite a client's write that came after the undo.
-    pub fn correct_by(&mut self, after: Self, is_document: bool) {
+    pub(super) fn correct_by(&mut self, after: Self, is_document: bool) {
         let skipped: BTreeSet<Option<&str>> =
             self.skipped.iter().map(|(_, it)| it.field()).collect();
         let mut open = after.changes;
@@ -116,7 +116,7 @@ impl KeyPlan {
     }
 
     /// Turns the planned changes into skipped ones.
-    pub fn give_up(&mut self, why: &str) {
+    pub(super) fn give_up(&mut self, why: &str) {
         self.skipped.extend(self.changes.drain(..).map(|change| (why.to_owned(), change)));
         (self.action, self.operations) = (KeyAction::Nothing, Vec::new());
     }
@@ -149,7 +149,7 @@ fn of_field((path, values): (String, ThreeValues<&str>)) -> Difference {
 }
 
 /// The value of a key, if it is one JSON object.
-pub fn object_in(entry: &Entry) -> Option<String> {
+pub(super) fn object_in(entry: &Entry) -> Option<String> {
     let text = String::from_utf8(Some(entry).filter(|it| !is_too_large(it))?.body().ok()??).ok()?;
     let text = text.trim_start_matches('\u{feff}');
     (entry.content_encoding.is_none() && is_object(text)).then(|| text.to_owned())
@@ -189,7 +189,7 @@ fn is_untouched(key: &WindowKey, now: Option<&KeyState>) -> bool {
 }
 
 /// The rules of one undo.
-pub struct UndoRules<'a> {
+pub(super) struct UndoRules<'a> {
     pub bucket: &'a Bucket,
     pub fields: &'a [String],
     /// Puts back a key that is gone, even if a client may have deleted it after `--to`.
@@ -199,7 +199,7 @@ pub struct UndoRules<'a> {
 }
 
 impl UndoRules<'_> {
-    pub fn decide(&self, key: &WindowKey, now: Option<&KeyState>) -> KeyPlan {
+    pub(super) fn decide(&self, key: &WindowKey, now: Option<&KeyState>) -> KeyPlan {
         let entries = entries(key, now);
         let expires = |entry| versions_of(entry).iter().any(|version| version.expires.is_some());
         if self.limits.has_wrong_clock

@@ -7,7 +7,7 @@ use crate::history::file::KeyState;
 use starling_admin::dump::Entry;
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct SiblingExpiry {
+pub(super) struct SiblingExpiry {
     /// The beginning of the moment of `--to`.
     pub to_ms: u64,
     pub is_lww: bool,
@@ -15,7 +15,7 @@ pub struct SiblingExpiry {
 
 impl SiblingExpiry {
     /// Whether only the expiry of siblings lies between the state at `--to` and a later one.
-    pub fn explains(self, to: &Entry, later: &Entry) -> bool {
+    pub(super) fn explains(self, to: &Entry, later: &Entry) -> bool {
         // With `lww`, the expired sibling is hidden. A write would have changed the value's date.
         if self.is_lww {
             return to == later;
@@ -38,7 +38,7 @@ impl SiblingExpiry {
     }
 
     /// Like [`Self::explains`], for encoded states.
-    pub fn explains_encoded(self, to: &[u8], later: &[u8]) -> bool {
+    pub(super) fn explains_encoded(self, to: &[u8], later: &[u8]) -> bool {
         (self.is_lww || memchr::memmem::find(to, b"\"expires\"").is_some())
             && matches!(
                 [to, later].map(KeyState::decode),

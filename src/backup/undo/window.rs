@@ -41,7 +41,7 @@ const FOLLOW_EVERY: Duration = Duration::from_secs(1);
 
 /// A key that has changed in the window.
 #[derive(Clone, Debug)]
-pub struct WindowKey {
+pub(super) struct WindowKey {
     pub key: Key,
     pub from: Option<KeyState>,
     pub to: Option<KeyState>,
@@ -54,7 +54,7 @@ pub struct WindowKey {
     pub expiry: SiblingExpiry,
 }
 
-pub struct Window {
+pub(super) struct Window {
     map: ScratchMap,
     /// The window has deleted a key, or has left it with an expiry date.
     may_revive: bool,
@@ -80,7 +80,7 @@ fn expiry_ms(state: &[u8]) -> Option<u64> {
 
 impl Window {
     /// Reads the keys with `prefix`. It checks all files from the last copy on.
-    pub async fn read(
+    pub(super) async fn read(
         timeline: &Timeline<'_>,
         moments: Range<&Moment>,
         prefix: &[u8],
@@ -146,7 +146,11 @@ impl Window {
 
     /// Keeps adding changes, so that a long undo sees as much as the history would. A read can't show that a key was
     /// deleted and created again.
-    pub async fn follow(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<Infallible> {
+    pub(super) async fn follow(
+        &self,
+        client: &Client,
+        bucket: &Bucket,
+    ) -> anyhow::Result<Infallible> {
         loop {
             if !self.add_page(client, bucket).await? {
                 sleep(FOLLOW_EVERY).await;
@@ -156,13 +160,13 @@ impl Window {
 
     /// Adds all changes so far, if the undo may revive a key. A read can't show that a deleted key was deleted once more.
     /// Other undos don't wait for that, because busy clients could hold them up.
-    pub async fn catch_up(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
+    pub(super) async fn catch_up(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         while self.may_revive && self.add_page(client, bucket).await? {}
         Ok(())
     }
 
     /// Adds the next page of the changes after the end of the history. Returns whether there are more.
-    pub async fn add_page(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<bool> {
+    pub(super) async fn add_page(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<bool> {
         let mut next = self.next_page.lock().await;
         let Some((position, bounds)) = next.take() else { return Ok(false) };
         let response =
@@ -189,7 +193,7 @@ impl Window {
     }
 
     /// The key with the later writes that were added since its chunk was made. `now` is its present state.
-    pub fn refreshed<'k>(
+    pub(super) fn refreshed<'k>(
         &self,
         key: &'k WindowKey,
         now: &KeyState,
@@ -234,7 +238,7 @@ impl Window {
     }
 
     /// Whether the changes so far leave it open that a client has deleted this key after `--to`.
-    pub fn may_be_deleted(&self, key: &[u8]) -> anyhow::Result<bool> {
+    pub(super) fn may_be_deleted(&self, key: &[u8]) -> anyhow::Result<bool> {
         Ok(self.has_later_reset.get() || self.has_vanished(key)?)
     }
 
@@ -244,7 +248,7 @@ impl Window {
     }
 
     /// The present value of [`WindowKey::later`].
-    pub fn later(&self, key: &[u8]) -> anyhow::Result<Option<ChangedFields>> {
+    pub(super) fn later(&self, key: &[u8]) -> anyhow::Result<Option<ChangedFields>> {
         Ok(self
             .map
             .get(&tagged(LATER, key))?
@@ -253,7 +257,7 @@ impl Window {
     }
 
     /// The keys in their order, a few at a time.
-    pub fn chunks(&self) -> impl Iterator<Item = anyhow::Result<Vec<WindowKey>>> {
+    pub(super) fn chunks(&self) -> impl Iterator<Item = anyhow::Result<Vec<WindowKey>>> {
         let mut entries = self.map.entries(TO).fuse();
         let mut next = move || {
             let (mut keys, mut bytes) = (Vec::new(), 0);

@@ -21,7 +21,7 @@ use starling_types::{Key, Level};
 const QUORUM: &str = "consistency=quorum&sloppy=false";
 
 /// How often a key that keeps changing is read and written.
-pub const ATTEMPTS: usize = 50;
+pub(super) const ATTEMPTS: usize = 50;
 
 /// The size of a batch of writes. A larger write is sent alone.
 const BATCH_BYTES: usize = 512 << 10;
@@ -30,7 +30,7 @@ const BATCH_BYTES: usize = 512 << 10;
 const PLANNED_BYTES: usize = 8 << 20;
 
 /// The outcome of an atomic batch.
-pub enum AtomicEnd {
+pub(super) enum AtomicEnd {
     Written,
     /// A key has changed since it was read.
     Outdated,
@@ -38,7 +38,7 @@ pub enum AtomicEnd {
     Rejected(anyhow::Error),
 }
 
-pub struct UndoWriter<'a> {
+pub(super) struct UndoWriter<'a> {
     pub client: &'a Client,
     pub rules: UndoRules<'a>,
     /// The last idempotency key. It starts at a random number.
@@ -47,7 +47,7 @@ pub struct UndoWriter<'a> {
 
 impl UndoWriter<'_> {
     /// Reads the keys, and gives the plan for each to `planned`. The plans heed the latest changes in `window`.
-    pub async fn plan<'k>(
+    pub(super) async fn plan<'k>(
         &self,
         window: Option<&Window>,
         keys: &[&'k WindowKey],
@@ -110,7 +110,7 @@ impl UndoWriter<'_> {
     }
 
     /// Undoes each key by itself, and gives its last plan to `ended`.
-    pub async fn write_each(
+    pub(super) async fn write_each(
         &self,
         window: &Window,
         keys: &[WindowKey],
@@ -239,7 +239,10 @@ impl UndoWriter<'_> {
         operations
     }
 
-    pub async fn write_atomically(&self, operations: Vec<Value>) -> anyhow::Result<AtomicEnd> {
+    pub(super) async fn write_atomically(
+        &self,
+        operations: Vec<Value>,
+    ) -> anyhow::Result<AtomicEnd> {
         let (body, id) = (json!({"atomic": true, "operations": operations}), self.next_id());
         let request = || self.client.request("POST", "/v1/batch?timeout=30s").repeatable();
         let response =

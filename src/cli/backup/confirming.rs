@@ -6,7 +6,11 @@ use std::os::unix::ffi::OsStrExt;
 use starling_types::shell;
 
 /// Repeats a command line with other times, and with `--yes`.
-pub fn confirming(mut typed: impl Iterator<Item = OsString>, from: &str, to: &str) -> String {
+pub(super) fn confirming(
+    mut typed: impl Iterator<Item = OsString>,
+    from: &str,
+    to: &str,
+) -> String {
     let (mut words, mut rest) = (Vec::new(), Vec::new());
     while let Some(word) = typed.next() {
         match word.as_bytes() {

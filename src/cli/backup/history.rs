@@ -48,7 +48,7 @@ struct StateView {
     entry: Option<Entry>,
 }
 
-pub async fn run(args: KeyHistoryArgs) -> anyhow::Result<Outcome> {
+pub(super) async fn run(args: KeyHistoryArgs) -> anyhow::Result<Outcome> {
     let key =
         Key::new(args.key.as_bytes().to_vec()).map_err(|error| WrongUsage(error.to_string()))?;
     let target = args.target.place().open()?;

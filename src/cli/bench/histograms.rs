@@ -28,13 +28,13 @@ const HEAD: &str = "#[Histogram log format version 1.3]
 
 impl HistogramLog {
     /// Checks the path. The file is overwritten only when the first second is recorded.
-    pub fn create(path: &Path) -> anyhow::Result<Self> {
+    pub(super) fn create(path: &Path) -> anyhow::Result<Self> {
         check_writable(path)?;
         Ok(Self { path: path.into(), file: None })
     }
 
     /// Adds a second of the measurement.
-    pub fn note(&mut self, second: &Second) -> anyhow::Result<()> {
+    pub(super) fn note(&mut self, second: &Second) -> anyhow::Result<()> {
         if second.part == Part::WarmUp {
             return Ok(());
         }

@@ -17,7 +17,7 @@ pub(super) struct Live {
 
 impl Live {
     /// `keys` is the number of keys per request. It matters only for plans with a fixed count.
-    pub fn new(name: &'static str, plan: &Plan, keys: u64) -> Self {
+    pub(super) fn new(name: &'static str, plan: &Plan, keys: u64) -> Self {
         let (length, step) = match plan.length {
             Length::Count(count) => (count * keys, Some(keys)),
             Length::For(duration) => (milliseconds(plan.warm_up + duration), None),
@@ -29,7 +29,7 @@ impl Live {
     }
 
     /// Updates the bar with the last second's results.
-    pub fn show(&mut self, second: &Second) {
+    pub(super) fn show(&mut self, second: &Second) {
         let is_warm_up = second.part == Part::WarmUp;
         match self.step {
             Some(_) if is_warm_up => {}
@@ -42,7 +42,7 @@ impl Live {
         }
     }
 
-    pub fn end(&self) {
+    pub(super) fn end(&self) {
         self.bar.finish_and_clear();
     }
 }

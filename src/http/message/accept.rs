@@ -7,7 +7,7 @@ use http::header::ACCEPT;
 
 /// The index of the type that the client prefers, or of the first in a tie. `None` if none is acceptable. Malformed
 /// elements of `Accept` are ignored.
-pub fn preferred(headers: &HeaderMap, types: &[(&str, &str)]) -> Option<usize> {
+pub(crate) fn preferred(headers: &HeaderMap, types: &[(&str, &str)]) -> Option<usize> {
     let mut ranges = Vec::new();
     for line in headers.get_all(ACCEPT) {
         ranges.extend(line.to_str().unwrap_or_default().split(',').filter_map(Range::parse));

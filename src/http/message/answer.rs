@@ -30,7 +30,7 @@ use starling_protocol::causality::Dot;
 use starling_types::text::{BASE64, Hex, fill_digits};
 
 /// A response of the API.
-pub type Answer = http::Response<Payload>;
+pub(crate) type Answer = http::Response<Payload>;
 
 /// A response body: pieces that are sent in order without being concatenated, optionally followed by a stream.
 #[derive(Debug, Default)]
@@ -214,10 +214,10 @@ impl http_body::Body for Payload {
 
 /// Marks a streamed response that has a memory reservation, which other requests may be waiting for.
 #[derive(Clone, Copy, Debug)]
-pub struct HoldsMemory;
+pub(crate) struct HoldsMemory;
 
 /// Converts a response to axum's type.
-pub fn into_response(mut answer: Answer) -> Response {
+pub(crate) fn into_response(mut answer: Answer) -> Response {
     if answer.body().more.is_some() && answer.body().has_share() {
         answer.extensions_mut().insert(HoldsMemory);
     }
@@ -225,20 +225,22 @@ pub fn into_response(mut answer: Answer) -> Response {
 }
 
 /// The headers `Starling-Session` and `Starling-Staleness`, each only if the read has a value for it.
-pub fn freshness(read: &ReadFreshness) -> impl Iterator<Item = (HeaderName, HeaderValue)> + use<> {
+pub(crate) fn freshness(
+    read: &ReadFreshness,
+) -> impl Iterator<Item = (HeaderName, HeaderValue)> + use<> {
     let session = read.session.as_deref().map(|token| (headers::SESSION.clone(), text(token)));
     session.into_iter().chain(read.staleness_ms.map(|ms| (headers::STALENESS.clone(), ms.into())))
 }
 
 /// A response with status 204.
-pub fn no_content() -> Answer {
+pub(crate) fn no_content() -> Answer {
     let mut answer = Answer::new(Payload::default());
     *answer.status_mut() = StatusCode::NO_CONTENT;
     answer
 }
 
 /// 200 with a JSON body.
-pub fn json(body: &impl Serialize) -> Answer {
+pub(crate) fn json(body: &impl Serialize) -> Answer {
     let bytes = serde_json::to_vec(body).expect("views have string keys only");
     with_type(HeaderValue::from_static("application/json"), bytes)
 }
@@ -247,7 +249,7 @@ pub fn json(body: &impl Serialize) -> Answer {
 const ELEMENTS_AT_ONCE: usize = 256;
 
 /// 200 with a JSON object whose last field is a long list. The list is encoded as the client reads it.
-pub fn json_with_list<T>(fields: &impl Serialize, name: &str, list: Vec<T>) -> Answer
+pub(crate) fn json_with_list<T>(fields: &impl Serialize, name: &str, list: Vec<T>) -> Answer
 where
     T: Serialize + Send + 'static,
 {
@@ -269,7 +271,7 @@ where
 }
 
 /// 200 with a body of some type.
-pub fn with_type(content_type: HeaderValue, body: impl Into<Bytes>) -> Answer {
+pub(crate) fn with_type(content_type: HeaderValue, body: impl Into<Bytes>) -> Answer {
     let mut answer = Answer::new(Payload::from(body));
     answer.headers_mut().insert(CONTENT_TYPE, content_type);
     answer
@@ -278,7 +280,7 @@ pub fn with_type(content_type: HeaderValue, body: impl Into<Bytes>) -> Answer {
 /// Turns a GET response into a HEAD response, keeping status and headers. `Content-Length` is the length of the omitted
 /// body. A 300 has neither length nor type, because its body was never built. If GET sends no length, neither does
 /// HEAD.
-pub fn strip_for_head(answer: &mut Answer) {
+pub(crate) fn strip_for_head(answer: &mut Answer) {
     let body = std::mem::take(answer.body_mut());
     match answer.status() {
         StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED => {}
@@ -294,7 +296,7 @@ pub fn strip_for_head(answer: &mut Answer) {
 }
 
 /// Adds the headers that every response about a key carries.
-pub fn protect(headers: &mut HeaderMap) {
+pub(crate) fn protect(headers: &mut HeaderMap) {
     use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, VARY, X_CONTENT_TYPE_OPTIONS};
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(VARY, HeaderValue::from_static("Accept"));
@@ -304,7 +306,7 @@ pub fn protect(headers: &mut HeaderMap) {
 }
 
 /// A header value that the node generated, such as a token or a name. These are always ASCII.
-pub fn text(text: &str) -> HeaderValue {
+pub(crate) fn text(text: &str) -> HeaderValue {
     HeaderValue::from_bytes(text.as_bytes()).expect("generated header values are ASCII")
 }
 
@@ -317,7 +319,7 @@ fn joined(parts: &[&str]) -> HeaderValue {
 }
 
 /// Formats a number. The most common one needs no allocation.
-pub fn number(number: u64) -> HeaderValue {
+pub(crate) fn number(number: u64) -> HeaderValue {
     match number {
         1 => HeaderValue::from_static("1"),
         _ => HeaderValue::from(number),
@@ -325,18 +327,18 @@ pub fn number(number: u64) -> HeaderValue {
 }
 
 /// `Starling-Version`.
-pub fn version(dot: Dot) -> HeaderValue {
+pub(crate) fn version(dot: Dot) -> HeaderValue {
     let actor = Hex::new(dot.actor().get().into());
     joined(&[actor.last(16), "-", dot.counter().format_into(&mut NumBuffer::new())])
 }
 
 /// The `Starling-Stale` header, for a read of an exact bucket that has asked only one member of its group.
-pub fn possibly_stale() -> (http::HeaderName, HeaderValue) {
+pub(crate) fn possibly_stale() -> (http::HeaderName, HeaderValue) {
     (super::headers::STALE.clone(), HeaderValue::from_static("possible"))
 }
 
 /// `Starling-Acks`.
-pub fn acks(acks: Acks) -> HeaderValue {
+pub(crate) fn acks(acks: Acks) -> HeaderValue {
     let [got, required, n] = &mut [(); 3].map(|()| NumBuffer::new());
     let got = acks.got.format_into(got);
     let required = acks.required.format_into(required);
@@ -345,12 +347,12 @@ pub fn acks(acks: Acks) -> HeaderValue {
 
 /// Formats a strong ETag. `form` is its suffix: empty for a single value, `.j` or `.m` for siblings as JSON or
 /// multipart.
-pub fn etag(set: EtagSet, form: &str) -> HeaderValue {
+pub(crate) fn etag(set: EtagSet, form: &str) -> HeaderValue {
     HeaderValue::try_from(etag_text(set, form)).expect("generated header values are ASCII")
 }
 
 /// [`etag`] for JSON.
-pub fn etag_text(set: EtagSet, form: &str) -> String {
+pub(crate) fn etag_text(set: EtagSet, form: &str) -> String {
     ["\"", Hex::new(set.0).last(32), form, "\""].concat()
 }
 
@@ -365,13 +367,13 @@ fn moment(wall_ms: u64) -> Option<OffsetDateTime> {
 }
 
 /// `Last-Modified`: an IMF-fixdate (RFC 9110, section 5.6.7).
-pub fn http_date(wall_ms: u64) -> Option<HeaderValue> {
+pub(crate) fn http_date(wall_ms: u64) -> Option<HeaderValue> {
     let date = || HttpDate::from(UNIX_EPOCH + Duration::from_millis(wall_ms));
     (wall_ms <= LAST_MS).then(|| date().to_string().try_into().expect("a date is ASCII"))
 }
 
 /// Formats a time as RFC 3339 with milliseconds, clamped to the end of the year 9999.
-pub fn rfc3339(wall_ms: u64) -> String {
+pub(crate) fn rfc3339(wall_ms: u64) -> String {
     let at = moment(wall_ms.min(LAST_MS)).expect("not beyond the year 9999");
     let (hour, minute, second, milli) = at.to_hms_milli();
     let mut text = *b"0000-00-00T00:00:00.000Z";

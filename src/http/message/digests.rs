@@ -45,14 +45,14 @@ impl Algorithm {
 
 /// The digests that a body has to match.
 #[derive(Debug, Default)]
-pub struct ExpectedDigests(Vec<(Algorithm, Vec<u8>)>);
+pub(crate) struct ExpectedDigests(Vec<(Algorithm, Vec<u8>)>);
 
 impl ExpectedDigests {
     /// Adds the digests in headers or trailers. Ignores other algorithms, as RFC 9530 allows.
     ///
     /// # Errors
     /// `invalid-request` if a digest is malformed.
-    pub fn add(&mut self, fields: &HeaderMap) -> Result<(), Failure> {
+    pub(crate) fn add(&mut self, fields: &HeaderMap) -> Result<(), Failure> {
         if !fields.keys().any(|name| [&CONTENT_MD5, &CONTENT_DIGEST, &REPR_DIGEST].contains(&name))
         {
             return Ok(());
@@ -93,7 +93,7 @@ impl ExpectedDigests {
         Some(())
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -101,7 +101,7 @@ impl ExpectedDigests {
     ///
     /// # Errors
     /// `digest-mismatch`.
-    pub fn check(mut self, body: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn check(mut self, body: &[u8]) -> Result<(), Failure> {
         self.0.sort_unstable();
         self.0.dedup();
         for (algorithm, expected) in self.0 {

@@ -4,45 +4,45 @@
 use http::{HeaderMap, HeaderName};
 
 /// The prefix of all of the API's own headers.
-pub const PREFIX: &str = "starling-";
+pub(crate) const PREFIX: &str = "starling-";
 /// The prefix of metadata headers, after [`PREFIX`].
-pub const META_PREFIX: &str = "meta-";
+pub(crate) const META_PREFIX: &str = "meta-";
 
 /// `<got>/<required>/<n>`.
-pub static ACKS: HeaderName = HeaderName::from_static("starling-acks");
+pub(crate) static ACKS: HeaderName = HeaderName::from_static("starling-acks");
 /// The opaque token of what the client has seen.
-pub static CONTEXT: HeaderName = HeaderName::from_static("starling-context");
+pub(crate) static CONTEXT: HeaderName = HeaderName::from_static("starling-context");
 /// The key has a tombstone.
-pub static DELETED: HeaderName = HeaderName::from_static("starling-deleted");
+pub(crate) static DELETED: HeaderName = HeaderName::from_static("starling-deleted");
 /// The epoch of the cluster state that the response was made in.
-pub static EPOCH: HeaderName = HeaderName::from_static("starling-epoch");
+pub(crate) static EPOCH: HeaderName = HeaderName::from_static("starling-epoch");
 /// The code of the error.
-pub static ERROR: HeaderName = HeaderName::from_static("starling-error");
+pub(crate) static ERROR: HeaderName = HeaderName::from_static("starling-error");
 /// When the key expires.
-pub static EXPIRES: HeaderName = HeaderName::from_static("starling-expires");
+pub(crate) static EXPIRES: HeaderName = HeaderName::from_static("starling-expires");
 /// Identifies a write, so that a retry has no second effect.
-pub static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+pub(crate) static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// Names the request in logs.
-pub static REQUEST_ID: HeaderName = HeaderName::from_static("starling-request-id");
+pub(crate) static REQUEST_ID: HeaderName = HeaderName::from_static("starling-request-id");
 /// A common name for [`REQUEST_ID`]; read, never written.
-pub static X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+pub(crate) static X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// Whether a write with an `Idempotency-Key` had been done before.
-pub static REPLAYED: HeaderName = HeaderName::from_static("starling-replayed");
+pub(crate) static REPLAYED: HeaderName = HeaderName::from_static("starling-replayed");
 /// In an exact bucket: the revision of the write.
-pub static REVISION: HeaderName = HeaderName::from_static("starling-revision");
+pub(crate) static REVISION: HeaderName = HeaderName::from_static("starling-revision");
 /// The token for a session's next request.
-pub static SESSION: HeaderName = HeaderName::from_static("starling-session");
+pub(crate) static SESSION: HeaderName = HeaderName::from_static("starling-session");
 /// For a read with `max_staleness`: an upper bound on how stale the result is, in ms.
-pub static STALENESS: HeaderName = HeaderName::from_static("starling-staleness");
+pub(crate) static STALENESS: HeaderName = HeaderName::from_static("starling-staleness");
 /// `possible`: one member of an exact bucket was read without asking the others.
-pub static STALE: HeaderName = HeaderName::from_static("starling-stale");
+pub(crate) static STALE: HeaderName = HeaderName::from_static("starling-stale");
 /// How many different versions the key holds.
-pub static SIBLINGS: HeaderName = HeaderName::from_static("starling-siblings");
+pub(crate) static SIBLINGS: HeaderName = HeaderName::from_static("starling-siblings");
 /// The public name of a version.
-pub static VERSION: HeaderName = HeaderName::from_static("starling-version");
+pub(crate) static VERSION: HeaderName = HeaderName::from_static("starling-version");
 
 /// Whether a request has a header that `http` has no constant for. Comparing a request's few names is quicker than hashing
 /// such a name.
-pub fn has(headers: &HeaderMap, name: &HeaderName) -> bool {
+pub(crate) fn has(headers: &HeaderMap, name: &HeaderName) -> bool {
     headers.keys().any(|sent| sent == name)
 }

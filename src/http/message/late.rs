@@ -12,7 +12,7 @@ use starling_types::text::BASE64;
 const ENCODED_AT_ONCE: usize = 8 << 10;
 
 #[derive(Debug, Default)]
-pub struct LateJson {
+pub(crate) struct LateJson {
     pieces: Vec<Piece>,
     /// The text after the last piece.
     text: Vec<u8>,
@@ -21,26 +21,26 @@ pub struct LateJson {
 }
 
 impl LateJson {
-    pub fn with_room(bytes: usize) -> Self {
+    pub(crate) fn with_room(bytes: usize) -> Self {
         Self { text: Vec::with_capacity(bytes), ..Self::default() }
     }
 
-    pub fn reserve(&mut self, bytes: usize) {
+    pub(crate) fn reserve(&mut self, bytes: usize) {
         self.text.reserve(bytes);
     }
 
     /// Appends a text as it is.
-    pub fn put_text(&mut self, text: &str) {
+    pub(crate) fn put_text(&mut self, text: &str) {
         self.text.extend_from_slice(text.as_bytes());
     }
 
     /// Appends a value's JSON.
-    pub fn put(&mut self, value: &impl Serialize) {
+    pub(crate) fn put(&mut self, value: &impl Serialize) {
         serde_json::to_writer(&mut self.text, value).expect("it has string keys only");
     }
 
     /// Appends `object` with `value`, base64-encoded, as its last field. In `object`, that field has to be an empty string.
-    pub fn put_with_value(&mut self, object: &impl Serialize, value: &Bytes) {
+    pub(crate) fn put_with_value(&mut self, object: &impl Serialize, value: &Bytes) {
         const END: &[u8] = b"\"}";
         self.put(object);
         self.cut(END);
@@ -58,7 +58,7 @@ impl LateJson {
     }
 
     /// Appends `object` with `list` as its last field. In `object`, that field has to be an empty list.
-    pub fn put_with_list<T>(
+    pub(crate) fn put_with_list<T>(
         &mut self,
         object: &impl Serialize,
         list: impl IntoIterator<Item = T>,
@@ -83,11 +83,11 @@ impl LateJson {
     }
 
     /// The length of the encoded body.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.pieces_bytes + self.text.len()
     }
 
-    pub fn append(&mut self, other: Self) {
+    pub(crate) fn append(&mut self, other: Self) {
         if other.pieces.is_empty() && other.text.len() <= ENCODED_AT_ONCE {
             self.text.extend_from_slice(&other.text);
             return;
@@ -97,14 +97,14 @@ impl LateJson {
         self.pieces.extend(other.pieces);
     }
 
-    pub fn into_payload(mut self) -> Payload {
+    pub(crate) fn into_payload(mut self) -> Payload {
         self.pieces.push(Piece::Plain(self.text.into()));
         Payload::pieces(self.pieces)
     }
 }
 
 /// The length of `bytes` bytes in base64.
-pub fn encoded_bytes(bytes: usize) -> usize {
+pub(crate) fn encoded_bytes(bytes: usize) -> usize {
     bytes.div_ceil(3) * 4
 }
 

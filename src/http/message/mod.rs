@@ -1,18 +1,18 @@
 //! HTTP messages: parsing the parts of a request, and building responses and errors. Nothing here has state that requests
 //! share.
 
-pub mod accept;
-pub mod answer;
-pub mod digests;
+pub(crate) mod accept;
+pub(crate) mod answer;
+pub(crate) mod digests;
 pub mod error;
-pub mod headers;
+pub(crate) mod headers;
 pub(crate) mod hosts;
-pub mod late;
-pub mod limits;
-pub mod origin;
+pub(crate) mod late;
+pub(crate) mod limits;
+pub(crate) mod origin;
 pub mod parameters;
 pub mod preconditions;
-pub mod query;
-pub mod range;
+pub(crate) mod query;
+pub(crate) mod range;
 pub mod target;
-pub mod unread;
+pub(crate) mod unread;

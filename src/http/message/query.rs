@@ -7,7 +7,7 @@ use super::target::percent_decode;
 
 /// The pairs of a query, in their order; empty ones are skipped. A name without `=` has an empty
 /// value.
-pub fn pairs<'a>(
+pub(crate) fn pairs<'a>(
     query: Option<&'a str>,
 ) -> impl Iterator<Item = Result<(Cow<'a, str>, Cow<'a, str>), Failure>> {
     raw_pairs(query).map(|pair| {
@@ -17,7 +17,7 @@ pub fn pairs<'a>(
 }
 
 /// Like [`pairs`], with the values as they were sent.
-pub fn raw_pairs<'a>(
+pub(crate) fn raw_pairs<'a>(
     query: Option<&'a str>,
 ) -> impl Iterator<Item = Result<(Cow<'a, str>, &'a str), Failure>> {
     let pairs = query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
@@ -31,7 +31,7 @@ pub fn raw_pairs<'a>(
 ///
 /// # Errors
 /// `invalid-parameter`.
-pub fn decode(text: &str) -> Result<Cow<'_, str>, Failure> {
+pub(crate) fn decode(text: &str) -> Result<Cow<'_, str>, Failure> {
     let undecodable = || {
         Failure::new(
             Code::InvalidParameter,
@@ -46,7 +46,7 @@ pub fn decode(text: &str) -> Result<Cow<'_, str>, Failure> {
 }
 
 /// The error for a parameter that a call does not take.
-pub fn unknown(name: &str, takes: &str) -> Failure {
+pub(crate) fn unknown(name: &str, takes: &str) -> Failure {
     let name = name.escape_debug();
     Failure::new(Code::InvalidParameter, format!("there is no parameter {name} here; {takes}"))
 }
@@ -55,7 +55,7 @@ pub fn unknown(name: &str, takes: &str) -> Failure {
 ///
 /// # Errors
 /// `invalid-parameter`.
-pub fn keep<'a>(
+pub(crate) fn keep<'a>(
     slot: &mut Option<Cow<'a, str>>,
     name: &str,
     value: Cow<'a, str>,
@@ -76,7 +76,7 @@ pub fn keep<'a>(
 ///
 /// # Errors
 /// `invalid-parameter`.
-pub fn none(query: Option<&str>) -> Result<(), Failure> {
+pub(crate) fn none(query: Option<&str>) -> Result<(), Failure> {
     match pairs(query).next() {
         None => Ok(()),
         Some(pair) => Err(unknown(&pair?.0, "this call takes none")),
@@ -87,7 +87,7 @@ pub fn none(query: Option<&str>) -> Result<(), Failure> {
 ///
 /// # Errors
 /// `invalid-parameter`.
-pub fn only_flag(query: Option<&str>, name: &str) -> Result<bool, Failure> {
+pub(crate) fn only_flag(query: Option<&str>, name: &str) -> Result<bool, Failure> {
     match only(query, name)?.as_deref() {
         None | Some("false") => Ok(false),
         Some("true") => Ok(true),
@@ -99,7 +99,10 @@ pub fn only_flag(query: Option<&str>, name: &str) -> Result<bool, Failure> {
 ///
 /// # Errors
 /// `invalid-parameter`.
-pub fn only<'a>(query: Option<&'a str>, name: &str) -> Result<Option<Cow<'a, str>>, Failure> {
+pub(crate) fn only<'a>(
+    query: Option<&'a str>,
+    name: &str,
+) -> Result<Option<Cow<'a, str>>, Failure> {
     let mut found = None;
     for pair in pairs(query) {
         let (got, value) = pair?;

@@ -12,7 +12,7 @@ use super::preconditions::{only_line, parse_date, unmodified_since};
 
 /// The range of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ByteRange {
+pub(crate) enum ByteRange {
     /// The positions of the first and the last byte.
     Between(u64, u64),
     /// This many bytes at the end.
@@ -20,7 +20,7 @@ pub enum ByteRange {
 }
 
 /// The validators that identify a value, if it has such.
-pub struct Validators<'a> {
+pub(crate) struct Validators<'a> {
     pub etag: Option<&'a HeaderValue>,
     /// In seconds since 1970.
     pub date_s: Option<u64>,
@@ -28,7 +28,7 @@ pub struct Validators<'a> {
 
 impl ByteRange {
     /// `None` if the client gets the whole value, because it has not asked for one range, or has a part of another value.
-    pub fn of(headers: &HeaderMap, validators: &Validators<'_>) -> Option<Self> {
+    pub(crate) fn of(headers: &HeaderMap, validators: &Validators<'_>) -> Option<Self> {
         let range = Self::parse(only_line(headers, RANGE)?)?;
         validators.are_expected(headers).then_some(range)
     }
@@ -52,7 +52,10 @@ impl ByteRange {
     ///
     /// # Errors
     /// `range-not-satisfiable`.
-    pub fn select(self, length: usize) -> Result<Option<(Range<usize>, HeaderValue)>, Failure> {
+    pub(crate) fn select(
+        self,
+        length: usize,
+    ) -> Result<Option<(Range<usize>, HeaderValue)>, Failure> {
         let within = |position: u64| position.min(length as u64) as usize;
         let part = match self {
             Self::Last(1..) if length == 0 => return Ok(None),

@@ -4,13 +4,13 @@ use http::{HeaderName, HeaderValue};
 
 /// The headers are incomplete, so the wanted one may still follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unfinished;
+pub(crate) struct Unfinished;
 
 /// Finds a header in the raw bytes; `None` if the request does not have it.
 ///
 /// # Errors
 /// [`Unfinished`].
-pub fn header(came: &[u8], name: &HeaderName) -> Result<Option<HeaderValue>, Unfinished> {
+pub(crate) fn header(came: &[u8], name: &HeaderName) -> Result<Option<HeaderValue>, Unfinished> {
     for line in came.split_inclusive(|b| *b == b'\n').skip(1) {
         // The last line may be cut.
         let line = line.strip_suffix(b"\n").ok_or(Unfinished)?.trim_ascii_end();

@@ -61,7 +61,7 @@ enum End {
 }
 
 /// hyper's settings; made once.
-pub fn protocol() -> http1::Builder {
+pub(super) fn protocol() -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder
         // A client may close its side after the request and still wait for the response.
@@ -74,7 +74,7 @@ pub fn protocol() -> http1::Builder {
 
 /// A client before its first request.
 #[derive(Debug, Default)]
-pub struct Guest {
+pub(super) struct Guest {
     pub address: Option<SocketAddr>,
     /// Set until the client sends data.
     pub newcomer: Option<Newcomer>,
@@ -84,7 +84,7 @@ pub struct Guest {
 
 /// Serves one connection to its end. When `stop` turns true, it ends after the request that is
 /// being answered, or at once if there is none.
-pub async fn drive(
+pub(super) async fn drive(
     api: Api,
     protocol: http1::Builder,
     (stream, guest): (impl Stream, Guest),
@@ -240,7 +240,10 @@ fn has_long_target(unread: &[u8]) -> bool {
 }
 
 /// Whether a new client's first request is for health or metrics. The request stays in the buffer.
-pub async fn is_for_operations(stream: &mut BufReader<impl Stream>, patience: Duration) -> bool {
+pub(super) async fn is_for_operations(
+    stream: &mut BufReader<impl Stream>,
+    patience: Duration,
+) -> bool {
     let Ok(Ok(first)) = timeout(patience, stream.fill_buf()).await else { return false };
     // Such requests are short, and come in one piece.
     let path = first.split(|b| matches!(b, b' ' | b'?')).nth(1).unwrap_or_default();
@@ -248,7 +251,7 @@ pub async fn is_for_operations(stream: &mut BufReader<impl Stream>, patience: Du
 }
 
 /// Sends a final response and closes, discarding input for at most `patience`.
-pub async fn say_goodbye(stream: &mut impl Stream, answer: &[u8], patience: Duration) {
+pub(super) async fn say_goodbye(stream: &mut impl Stream, answer: &[u8], patience: Duration) {
     let sending = async {
         stream.write_all(answer).await?;
         stream.flush().await
@@ -274,7 +277,7 @@ async fn linger(stream: &mut impl Stream, patience: Duration) {
 }
 
 /// Serializes a response that bypasses hyper.
-pub fn encode(answer: &Answer) -> Vec<u8> {
+pub(super) fn encode(answer: &Answer) -> Vec<u8> {
     let status = answer.status();
     let reason = status.canonical_reason().unwrap_or_default();
     let mut head = format!("HTTP/1.1 {} {reason}\r\n", status.as_str());

@@ -2,10 +2,10 @@
 
 mod connection;
 pub mod framing;
-pub mod handshake;
-pub mod opening;
+pub(crate) mod handshake;
+pub(crate) mod opening;
 mod pipeline;
 mod refusal;
-pub mod server;
+pub(crate) mod server;
 pub mod shedding;
 mod wire;

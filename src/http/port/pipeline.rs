@@ -33,11 +33,11 @@ use starling_node::operation::Scope;
 use starling_types::RequestId;
 
 /// The longest request target that is served.
-pub const MAX_TARGET_BYTES: usize = 16 * 1024;
+pub(super) const MAX_TARGET_BYTES: usize = 16 * 1024;
 
 /// The state and the router, shared by all connections.
 #[derive(Clone)]
-pub struct Api {
+pub(super) struct Api {
     pub app: Arc<App>,
     /// Routes requests to [`App::answer`], which calls their handlers. Key requests bypass this router.
     pub router: Router,
@@ -45,7 +45,7 @@ pub struct Api {
 
 impl Api {
     /// Builds the router over the state.
-    pub fn new(app: App) -> Self {
+    pub(super) fn new(app: App) -> Self {
         let app = Arc::new(app);
         let router = router::build(|route| {
             let app = Arc::clone(&app);
@@ -313,7 +313,7 @@ pub(crate) fn is_host(host: &[u8]) -> bool {
 
 /// Marks a request whose target had a fragment, which hyper has removed.
 #[derive(Clone, Copy, Debug)]
-pub struct CutTarget;
+pub(super) struct CutTarget;
 
 /// `target-too-long`.
 fn target_too_long() -> Failure {
@@ -321,7 +321,7 @@ fn target_too_long() -> Failure {
 }
 
 /// The detail of `target-too-long`.
-pub const TARGET_TOO_LONG: &str =
+pub(super) const TARGET_TOO_LONG: &str =
     "path and query are above 16 KiB together; shorten the key or the query";
 
 fn panic_text(panic: &(dyn Any + Send)) -> &str {

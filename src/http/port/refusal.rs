@@ -20,7 +20,7 @@ pub(crate) struct Signature<'a> {
 
 impl Signature<'_> {
     /// Adds the common headers, and the `Date` that hyper would add.
-    pub fn sign(&self, answer: &mut Answer, came: &[u8]) {
+    pub(super) fn sign(&self, answer: &mut Answer, came: &[u8]) {
         let headers = answer.headers_mut();
         answer::protect(headers);
         headers.insert(headers::EPOCH.clone(), HeaderValue::from(self.epoch.get()));

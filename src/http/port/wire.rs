@@ -42,13 +42,13 @@ static HEAD_END: LazyLock<memmem::Finder<'static>> = LazyLock::new(|| memmem::Fi
 const MAX_AHEAD_BYTES: usize = 16 << 10;
 
 /// A byte stream to a client.
-pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for S {}
 
 /// The phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub(super) enum Phase {
     /// Waiting for a request.
     Idle,
     /// A request's header block is arriving.
@@ -61,7 +61,7 @@ pub enum Phase {
 
 /// The state that a connection's wire, requests and driver share. All of them run in one task.
 #[derive(Debug)]
-pub struct Exchanges {
+pub(super) struct Exchanges {
     limits: HttpLimits,
     state: Mutex<WireState>,
 }
@@ -90,7 +90,7 @@ struct WireState {
 
 impl Exchanges {
     /// Creates the state of a new connection, which has `header_timeout` to start its first request.
-    pub fn new(limits: HttpLimits, newcomer: Option<Newcomer>) -> Self {
+    pub(super) fn new(limits: HttpLimits, newcomer: Option<Newcomer>) -> Self {
         let until = Instant::now() + limits.header_timeout;
         let state = WireState {
             phase: Phase::Idle,
@@ -109,7 +109,7 @@ impl Exchanges {
 
     /// Records that a request's headers are complete. `body_bytes` is the length of its body, if known. Returns the
     /// result of scanning the request line for a `#`. Pipelined requests are not scanned.
-    pub fn begin(&self, body_bytes: Option<u64>) -> RequestLine {
+    pub(super) fn begin(&self, body_bytes: Option<u64>) -> RequestLine {
         let mut state = self.state.lock();
         state.phase = Phase::Busy;
         state.newcomer = None;
@@ -138,7 +138,7 @@ impl Exchanges {
     }
 
     /// The phase and its deadline, if it has one. `room` is the memory budget of responses.
-    pub fn phase(&self, room: &Room) -> (Phase, Option<Instant>) {
+    pub(super) fn phase(&self, room: &Room) -> (Phase, Option<Instant>) {
         let state = self.state.lock();
         let until = match state.phase {
             Phase::Busy => None,
@@ -153,7 +153,7 @@ impl Exchanges {
     }
 
     /// The status of hyper's own response, if one was swallowed.
-    pub fn refused(&self) -> Option<StatusCode> {
+    pub(super) fn refused(&self) -> Option<StatusCode> {
         self.state.lock().refused
     }
 
@@ -204,7 +204,7 @@ impl Exchanges {
 }
 
 /// The socket, between hyper and the client.
-pub struct Wire<S> {
+pub(super) struct Wire<S> {
     io: TokioIo<S>,
     exchanges: Arc<Exchanges>,
     app: Arc<App>,
@@ -216,7 +216,7 @@ pub struct Wire<S> {
 }
 
 impl<S: Stream> Wire<S> {
-    pub fn new(
+    pub(super) fn new(
         stream: S,
         exchanges: Arc<Exchanges>,
         app: Arc<App>,
@@ -241,7 +241,7 @@ impl<S: Stream> Wire<S> {
         }
     }
 
-    pub fn into_stream(self) -> S {
+    pub(super) fn into_stream(self) -> S {
         self.io.into_inner()
     }
 

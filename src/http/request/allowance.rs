@@ -16,7 +16,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The time limit of one upload or download.
 #[derive(Clone, Copy, Debug)]
-pub struct Allowance {
+pub(crate) struct Allowance {
     until: Instant,
     /// How far each transferred byte extends the deadline. Zero if the length is known in advance.
     per_byte: Duration,
@@ -25,7 +25,7 @@ pub struct Allowance {
 impl Allowance {
     /// The time allowed for `bytes` at the minimum rate, plus one `body_timeout`. `None` for small transfers, which
     /// hold no shared memory.
-    pub fn new(bytes: u64, limits: &HttpLimits) -> Option<Self> {
+    pub(crate) fn new(bytes: u64, limits: &HttpLimits) -> Option<Self> {
         let needed = || Duration::from_secs(bytes) / limits.least_bytes_per_second.max(1);
         let until = || Instant::now() + limits.body_timeout + needed();
         (bytes > SMALL_BYTES as u64).then(|| Self { until: until(), per_byte: Duration::ZERO })
@@ -33,25 +33,25 @@ impl Allowance {
 
     /// The time limit for a transfer of unknown length. It starts at `body_timeout`, and each transferred byte extends
     /// it (see `earn`).
-    pub fn of_unknown_length(limits: &HttpLimits) -> Self {
+    pub(crate) fn of_unknown_length(limits: &HttpLimits) -> Self {
         let per_byte = Duration::from_secs(1) / limits.least_bytes_per_second.max(1);
         Self { until: Instant::now() + limits.body_timeout, per_byte }
     }
 
     /// Adds the time for bytes that were sent or received.
-    pub fn earn(&mut self, bytes: usize) {
+    pub(crate) fn earn(&mut self, bytes: usize) {
         self.until += self.per_byte * u32::try_from(bytes).unwrap_or(u32::MAX);
     }
 
     /// Returns the time at which to call this again. A time in the past means that the transfer must be aborted.
-    pub fn look_at(self, room: &Room) -> Instant {
+    pub(crate) fn look_at(self, room: &Room) -> Instant {
         next_look(self.until, || room.is_wanted())
     }
 }
 
 /// The time of the next check of a transfer that is overdue from `until`. It is in the past only if the transfer is
 /// overdue and others need what it holds.
-pub fn next_look(until: Instant, is_wanted: impl FnOnce() -> bool) -> Instant {
+pub(crate) fn next_look(until: Instant, is_wanted: impl FnOnce() -> bool) -> Instant {
     let now = Instant::now();
     if now < until || is_wanted() { until } else { now + LOOK_EVERY }
 }

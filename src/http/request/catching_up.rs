@@ -12,7 +12,7 @@ use starling_api::cluster::{ClusterView, NodeState};
 const ALL_BEHIND_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
-pub struct CatchingUp(Mutex<Progress>);
+pub(crate) struct CatchingUp(Mutex<Progress>);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Progress {
@@ -24,12 +24,12 @@ enum Progress {
 }
 
 impl CatchingUp {
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         *self.0.lock() == Progress::CaughtUp
     }
 
     /// Notes the present state of the cluster, and returns whether the probe passes.
-    pub fn passes_in(&self, cluster: &ClusterView) -> bool {
+    pub(crate) fn passes_in(&self, cluster: &ClusterView) -> bool {
         let this = cluster.own_entry();
         let mut up = cluster.nodes.iter().filter(|node| node.state == NodeState::Up);
         let has_caught_up = this.is_some_and(|it| it.status.is_some() && it.why_behind().is_none());

@@ -10,14 +10,14 @@ use crate::message::error::{Code, Failure};
 use starling_protocol::json_text::without_byte_order_mark;
 
 /// The largest JSON body.
-pub const MAX_JSON_BYTES: usize = 1024 * 1024;
+pub(crate) const MAX_JSON_BYTES: usize = 1024 * 1024;
 
 const JSON: &str = "application/json";
 /// RFC 7396.
 const MERGE_PATCH: &str = "application/merge-patch+json";
 
 /// The `Content-Type` of a body without its parameters; empty if there is none.
-pub fn media_type(headers: &HeaderMap) -> &str {
+pub(crate) fn media_type(headers: &HeaderMap) -> &str {
     let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     content_type.and_then(|text| text.split(';').next()).unwrap_or_default().trim()
 }
@@ -28,7 +28,7 @@ pub fn media_type(headers: &HeaderMap) -> &str {
 /// `unsupported-media-type` if the `Content-Type` is not JSON, or the body is compressed. Any error of
 /// [`RequestBody::read`]. `invalid-request` if the body is an array or does not parse; a parse error includes its line
 /// and column.
-pub async fn parse<T: DeserializeOwned>(
+pub(crate) async fn parse<T: DeserializeOwned>(
     call: &Call<'_>,
     body: &mut RequestBody<'_>,
 ) -> Result<T, Failure> {
@@ -39,7 +39,7 @@ pub async fn parse<T: DeserializeOwned>(
 ///
 /// # Errors
 /// The errors of [`parse`].
-pub async fn parse_up_to<T: DeserializeOwned>(
+pub(crate) async fn parse_up_to<T: DeserializeOwned>(
     max_bytes: usize,
     call: &Call<'_>,
     body: &mut RequestBody<'_>,
@@ -55,7 +55,7 @@ pub async fn parse_up_to<T: DeserializeOwned>(
 ///
 /// # Errors
 /// The errors of [`parse`].
-pub async fn parse_patch<T: DeserializeOwned>(
+pub(crate) async fn parse_patch<T: DeserializeOwned>(
     call: &Call<'_>,
     body: &mut RequestBody<'_>,
 ) -> Result<T, Failure> {

@@ -18,7 +18,7 @@ use starling_types::Bucket;
 /// How often a throttled stream checks whether its limit was raised.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-pub struct PageMeter {
+pub(crate) struct PageMeter {
     limiter: Limiter,
     observer: Arc<dyn Observer>,
     /// `None`: anybody may read.
@@ -34,7 +34,7 @@ pub struct PageMeter {
 }
 
 impl PageMeter {
-    pub fn new(app: &App, call: &Call<'_>, bucket: &Bucket) -> Self {
+    pub(crate) fn new(app: &App, call: &Call<'_>, bucket: &Bucket) -> Self {
         Self {
             limiter: app.limiter.clone(),
             observer: Arc::clone(&app.observer),
@@ -47,19 +47,19 @@ impl PageMeter {
     }
 
     /// Authenticates the caller again, and fails if it has lost read access. `None` if anybody may read.
-    pub fn check(&self) -> Result<Option<Caller>, Failure> {
+    pub(crate) fn check(&self) -> Result<Option<Caller>, Failure> {
         self.reader.as_ref().map(Reader::caller).transpose()
     }
 
     /// Waits until the rates of the token and the bucket allow another page.
-    pub async fn wait(&self) -> Result<(), Failure> {
+    pub(crate) async fn wait(&self) -> Result<(), Failure> {
         while let Some(delay) = self.limiter.delay(self.check()?.as_ref(), &self.bucket) {
             sleep(delay.min(LOOK_EVERY) + Duration::from_millis(1)).await;
         }
         Ok(())
     }
 
-    pub fn note_page(&self, page: &ListAnswer) {
+    pub(crate) fn note_page(&self, page: &ListAnswer) {
         self.note(
             page.key_count(),
             page.keys.iter().map(|listed| value_bytes(&listed.shown)).sum(),
@@ -67,7 +67,7 @@ impl PageMeter {
     }
 
     /// Records the usage of a change feed page, in the same way as for a key listing. Empty pages are free.
-    pub fn note_changes(&self, page: &ChangesPage, with_values: bool) {
+    pub(crate) fn note_changes(&self, page: &ChangesPage, with_values: bool) {
         let bytes = page.changes.iter().map(|change| match &**change {
             KeyChange::Written(listed) if with_values => value_bytes(&listed.shown),
             _ => 0,

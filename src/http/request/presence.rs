@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Tracks a connection's long poll, so that a disconnect can cancel it.
 #[derive(Debug, Default)]
-pub struct Presence {
+pub(crate) struct Presence {
     /// Lets requests that don't wait skip the lock.
     is_waiting: AtomicBool,
     wait: Mutex<Option<CancellationToken>>,
@@ -19,22 +19,22 @@ pub struct Presence {
 
 impl Presence {
     /// `stop` is cancelled if the client disconnects.
-    pub fn begin_wait(&self, stop: CancellationToken) {
+    pub(crate) fn begin_wait(&self, stop: CancellationToken) {
         *self.wait.lock() = Some(stop);
         self.is_waiting.store(true, Ordering::Relaxed);
     }
 
-    pub fn end_wait(&self) {
+    pub(crate) fn end_wait(&self) {
         self.is_waiting.store(false, Ordering::Relaxed);
         *self.wait.lock() = None;
     }
 
-    pub fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         self.is_waiting.load(Ordering::Relaxed)
     }
 
     /// The connection has ended.
-    pub fn note_gone(&self) {
+    pub(crate) fn note_gone(&self) {
         self.is_waiting.store(false, Ordering::Relaxed);
         self.wait.lock().take().inspect(CancellationToken::cancel);
     }

@@ -8,11 +8,11 @@ use parking_lot::Mutex;
 use starling_types::{Epoch, RequestId};
 
 /// The methods of key requests. Each has its own cached response.
-pub const METHODS: [Method; 6] =
+pub(crate) const METHODS: [Method; 6] =
     [Method::GET, Method::HEAD, Method::PUT, Method::POST, Method::PATCH, Method::DELETE];
 
 /// A placeholder for the request id, as long as the ids that a node makes.
-pub const SOME_ID: &str = "________________________________";
+pub(crate) const SOME_ID: &str = "________________________________";
 
 /// The cached rejections, indexed by method. The first half is for requests without an `Idempotency-Key`, and the
 /// second half for requests with one.
@@ -20,7 +20,7 @@ pub const SOME_ID: &str = "________________________________";
 pub(crate) struct Refusals(pub [Mutex<Option<Arc<CannedAnswer>>>; 2 * METHODS.len()]);
 
 #[derive(Debug)]
-pub struct CannedAnswer {
+pub(crate) struct CannedAnswer {
     /// The cache key: the time in seconds, the cluster epoch and the concurrency limit. All three appear in the
     /// response.
     pub made_for: (u64, Epoch, usize),
@@ -31,7 +31,7 @@ pub struct CannedAnswer {
 
 impl CannedAnswer {
     /// The text with this id, which must be as long as [`SOME_ID`].
-    pub fn with_id(&self, id: &RequestId) -> Vec<u8> {
+    pub(crate) fn with_id(&self, id: &RequestId) -> Vec<u8> {
         let mut text = self.text.clone();
         for at in &self.id_at {
             text[*at..*at + SOME_ID.len()].copy_from_slice(id.as_str().as_bytes());

@@ -20,7 +20,7 @@ use starling_node::operation::Patience;
 
 /// The requests that wait on this node.
 #[derive(Debug)]
-pub struct Watchers {
+pub(crate) struct Watchers {
     places: Arc<Semaphore>,
     stop: CancellationToken,
     followers: FollowerCounts,
@@ -72,23 +72,23 @@ impl Drop for Watcher {
 
 impl Watchers {
     /// Allows up to `most` waiting requests.
-    pub fn new(most: usize) -> Self {
+    pub(crate) fn new(most: usize) -> Self {
         let places = Arc::new(Semaphore::new(most.min(Semaphore::MAX_PERMITS)));
         Self { places, stop: CancellationToken::new(), followers: Arc::default() }
     }
 
     /// The number of requests waiting on each bucket's change feed. Long polls of a single key are not included.
-    pub fn followers(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn followers(&self) -> BTreeMap<String, u64> {
         self.followers.lock().clone()
     }
 
     /// Ends all current and future waits, so that they don't delay the shutdown.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.stop.cancel();
     }
 
     /// A wait that ends at this time, or when the server stops.
-    pub fn patience(&self, until: Instant) -> Patience {
+    pub(crate) fn patience(&self, until: Instant) -> Patience {
         Patience { until, stop: self.stop.clone() }
     }
 }

@@ -25,8 +25,8 @@ const LISTED_IN_PLACE: usize = 200;
 /// `GET /v1/buckets?all=`: the buckets with their own properties, and with `all` also those that hold keys.
 ///
 /// # Errors
-/// `invalid-parameter`, `upgrade-unfinished`, `not-ready`, `overloaded`.
-pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+/// `invalid-parameter`, `not-ready`, `overloaded`.
+pub(super) async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     let wants_all = query::only_flag(call.head.uri.query(), "all")?;
     let (service, mut buckets) = (Arc::clone(&app.service), BTreeMap::new());
     let is_shown = |bucket: &Bucket| app.isolated(call).is_none_or(|grant| grant.is_for(bucket));
@@ -89,7 +89,7 @@ fn may_see_keys(call: &Call<'_>, bucket: &Bucket) -> bool {
 ///
 /// # Errors
 /// `invalid-bucket`, `invalid-parameter`, `not-ready`.
-pub async fn show(app: &App, call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
+pub(super) async fn show(app: &App, call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
     let bucket = target::bucket(name)?;
     query::none(call.head.uri.query())?;
     let mut view = app.service.bucket(&bucket)?;
@@ -110,7 +110,7 @@ pub async fn show(app: &App, call: &Call<'_>, name: &str) -> Result<Answer, Fail
 /// # Errors
 /// `invalid-bucket`, `unsupported-media-type`, `value-too-large`, `invalid-request`,
 /// `invalid-parameter`, `transition-running`, `index-failed`.
-pub async fn change(
+pub(super) async fn change(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,
@@ -142,7 +142,7 @@ pub async fn change(
 ///
 /// # Errors
 /// The errors of [`change`].
-pub async fn patch(
+pub(super) async fn patch(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,
@@ -187,8 +187,8 @@ fn index_names(indexes: Option<&Value>) -> Vec<String> {
 /// `POST /v1/buckets/{bucket}/drop`: responds with the bucket's properties; 202 while the drop goes on.
 ///
 /// # Errors
-/// `invalid-bucket`, `invalid-parameter`, `transition-running`, `upgrade-unfinished`, `unavailable`, `not-ready`.
-pub async fn drop_bucket(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+/// `invalid-bucket`, `invalid-parameter`, `transition-running`, `unavailable`, `not-ready`.
+pub(super) async fn drop_bucket(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let bucket = target::bucket(call.rest().strip_suffix("/drop").unwrap_or_default())?;
     call.subject = Some(format!("bucket {bucket}"));
     query::none(call.head.uri.query())?;

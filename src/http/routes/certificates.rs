@@ -26,7 +26,7 @@ const MAX_ADDRESSES: usize = 16;
 ///
 /// # Errors
 /// `no-authority`, `unsupported-media-type`, `value-too-large`, `invalid-request`, and the errors of a cluster state update.
-pub async fn invite(
+pub(super) async fn invite(
     app: &App,
     call: &Call<'_>,
     body: &mut RequestBody<'_>,
@@ -63,7 +63,7 @@ pub async fn invite(
 /// # Errors
 /// `invitation-used`, `invitation-expired`, `no-authority`, `unsupported-media-type`, `value-too-large`,
 /// `invalid-request`, `not-ready`, and the errors of a cluster state update.
-pub async fn redeem(
+pub(super) async fn redeem(
     app: &App,
     call: &Call<'_>,
     body: &mut RequestBody<'_>,
@@ -101,7 +101,7 @@ pub async fn redeem(
 ///
 /// # Errors
 /// `not-ready`.
-pub async fn revoked(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn revoked(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     let revoked = app.service.revoked()?.into_iter().map(|(serial, expires_ms)| {
         RevokedCertificate { serial, forgotten: answer::rfc3339(expires_ms) }
@@ -113,7 +113,7 @@ pub async fn revoked(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 ///
 /// # Errors
 /// `invalid-parameter`, and the errors of a cluster state update.
-pub async fn revoke(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn revoke(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     debug_assert_eq!(call.head.method, Method::DELETE);
     query::none(call.head.uri.query())?;
     let serial = Serial::new(call.rest());

@@ -16,7 +16,7 @@ use starling_types::BackupId;
 ///
 /// # Errors
 /// `invalid-request`, `invalid-parameter`, `no-such-checkpoint`, `not-ready`, `overloaded`.
-pub async fn hold(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn hold(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     let (id, checkpoints) = (id_of(call.rest())?, checkpoints_of(app)?);
     call.subject = Some(format!("backup {id}"));
@@ -35,7 +35,7 @@ pub async fn hold(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
 ///
 /// # Errors
 /// `invalid-request`, `invalid-parameter`, `no-such-checkpoint`, `not-ready`, `internal`.
-pub async fn checkpoint(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn checkpoint(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     let (id, checkpoints) = (id_of(call.rest())?, checkpoints_of(app)?);
     call.subject = Some(format!("backup {id}"));
@@ -54,7 +54,7 @@ pub async fn checkpoint(app: &App, call: &mut Call<'_>) -> Result<Answer, Failur
 ///
 /// # Errors
 /// `invalid-request`, `invalid-parameter`, `no-such-checkpoint`, `overloaded`, `internal`.
-pub async fn file(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn file(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     let offset = query::only(call.head.uri.query(), "offset")?;
     let offset = offset.map_or(Ok(0), |offset| offset.parse()).map_err(|_| {
         Failure::new(Code::InvalidParameter, "offset is a number of bytes, from 0 up")
@@ -72,8 +72,8 @@ pub async fn file(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 /// `POST /v1/backups`.
 ///
 /// # Errors
-/// `invalid-parameter`, `upgrade-unfinished`, `unavailable`, `not-ready`.
-pub async fn note_backup(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+/// `invalid-parameter`, `unavailable`, `not-ready`.
+pub(super) async fn note_backup(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     app.service.note_backup().await?;
     Ok(no_content())
@@ -82,8 +82,8 @@ pub async fn note_backup(app: &App, call: &Call<'_>) -> Result<Answer, Failure> 
 /// `POST /v1/histories`.
 ///
 /// # Errors
-/// `invalid-parameter`, `invalid-request`, `upgrade-unfinished`, `unavailable`, `not-ready`.
-pub async fn note_histories(
+/// `invalid-parameter`, `invalid-request`, `unavailable`, `not-ready`.
+pub(super) async fn note_histories(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,
@@ -97,8 +97,8 @@ pub async fn note_histories(
 /// `DELETE /v1/histories`.
 ///
 /// # Errors
-/// `invalid-parameter`, `upgrade-unfinished`, `unavailable`, `not-ready`.
-pub async fn forget_histories(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+/// `invalid-parameter`, `unavailable`, `not-ready`.
+pub(super) async fn forget_histories(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     call.subject = Some("all histories".into());
     app.service.note_histories(None).await?;

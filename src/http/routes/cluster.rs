@@ -21,7 +21,7 @@ use starling_types::NodeId;
 ///
 /// # Errors
 /// `not-ready`.
-pub async fn show(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn show(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     let is_local = query::only_flag(call.head.uri.query(), "local")?;
     if app.isolated(call).is_some() {
         // An isolated token gets a reduced view, because `starling import` needs the cluster's id and limits. Omit the
@@ -38,8 +38,8 @@ pub async fn show(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 /// `PATCH /v1/cluster`: changes the properties that the body names, and responds as a GET does.
 ///
 /// # Errors
-/// `unsupported-media-type`, `invalid-request`, `upgrade-unfinished`, `unavailable`, `not-ready`.
-pub async fn patch(
+/// `unsupported-media-type`, `invalid-request`, `unavailable`, `not-ready`.
+pub(super) async fn patch(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,
@@ -61,7 +61,7 @@ const MAX_PARTITIONS_AT_ONCE: usize = 4_096;
 ///
 /// # Errors
 /// `not-ready`; `overloaded`; `invalid-parameter` if there is no table for that n, or no transition.
-pub async fn ring(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn ring(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     let (n, next) = which_ring(call.head.uri.query())?;
     let cluster = app.service.cluster()?;
     let is_running = |transition: &TransitionView| transition.phase != PhaseView::Finish;
@@ -116,7 +116,7 @@ fn which_ring(query: Option<&str>) -> Result<(Option<u8>, bool), Failure> {
 ///
 /// # Errors
 /// `not-ready`.
-pub async fn repair(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn repair(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     Ok(answer::json(&match query::only_flag(call.head.uri.query(), "local")? {
         true => app.service.repair()?,
         false => app.service.repair_of_all().await?,
@@ -127,7 +127,7 @@ pub async fn repair(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 ///
 /// # Errors
 /// `invalid-parameter` if the named node does not respond; `not-ready` if this node can't ask others yet.
-pub async fn tasks(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn tasks(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     let Some(name) = query::only(call.head.uri.query(), "node")? else {
         return Ok(answer::json(&app.service.tasks()));
     };
@@ -144,7 +144,7 @@ pub async fn tasks(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 /// # Errors
 /// `not-ready`; `invalid-parameter`; `internal` if not all nodes have given up their damaged
 /// keys; with `from`, the errors of a cluster state update.
-pub async fn begin_repair(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn begin_repair(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let wrong = |detail| Failure::new(Code::InvalidParameter, detail);
     let (mut accept_loss, mut from) = (None, None);
     for pair in query::pairs(call.head.uri.query()) {
@@ -179,7 +179,7 @@ pub async fn begin_repair(app: &App, call: &mut Call<'_>) -> Result<Answer, Fail
 ///
 /// # Errors
 /// `unsupported-media-type`, `value-too-large`, `invalid-request`, and the errors of a cluster state update.
-pub async fn plan(
+pub(super) async fn plan(
     app: &App,
     call: &Call<'_>,
     body: &mut RequestBody<'_>,
@@ -193,7 +193,7 @@ pub async fn plan(
 ///
 /// # Errors
 /// `unsupported-media-type`, `value-too-large`, `invalid-request`, and the errors of a cluster state update.
-pub async fn apply(
+pub(super) async fn apply(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,
@@ -208,7 +208,7 @@ pub async fn apply(
 ///
 /// # Errors
 /// `no-transition`, and the errors of a cluster state update.
-pub async fn abort(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn abort(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     app.service.abort().await?;
     Ok(accepted(&Accepted {}))
@@ -218,7 +218,7 @@ pub async fn abort(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 ///
 /// # Errors
 /// `upgrade-unfinished`, and the errors of a cluster state update.
-pub async fn upgrade(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn upgrade(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     let feature_level = app.service.finish_upgrade().await?;
     Ok(answer::json(&Upgraded { feature_level }))
@@ -229,7 +229,7 @@ pub async fn upgrade(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 /// # Errors
 /// `unsupported-media-type`, `value-too-large`, `invalid-request`, `node-alive`, and the errors of a cluster state
 /// update.
-pub async fn recover(
+pub(super) async fn recover(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,
@@ -251,7 +251,7 @@ fn accepted(body: &impl Serialize) -> Answer {
 ///
 /// # Errors
 /// `invalid-bucket`, `invalid-key`, `invalid-parameter`, `not-ready`.
-pub async fn explain(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn explain(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     let path = call.key_path()?;
     let timeout = query::only(call.head.uri.query(), "timeout")?;
     let parse = |text| parse_timeout("timeout", text);

@@ -3,7 +3,7 @@
 pub mod batch;
 mod buckets;
 mod certificates;
-pub mod changes;
+pub(crate) mod changes;
 mod checkpoints;
 mod cluster;
 mod hints;

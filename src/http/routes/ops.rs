@@ -23,7 +23,7 @@ const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 ///
 /// # Errors
 /// `invalid-parameter`.
-pub async fn health(call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn health(call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     Ok(answer::json(&Status { status: "ok".into() }))
 }
@@ -32,7 +32,7 @@ pub async fn health(call: &Call<'_>) -> Result<Answer, Failure> {
 ///
 /// # Errors
 /// `not-ready`, `invalid-parameter`.
-pub async fn readiness(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn readiness(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     let needs_all_data = query::only_flag(call.head.uri.query(), "caught_up")?;
     if app.observer.is_draining() {
         let detail = "the node is about to stop; send requests to other nodes";
@@ -56,7 +56,7 @@ pub async fn readiness(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 ///
 /// # Errors
 /// `invalid-parameter`.
-pub async fn metrics(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn metrics(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     let observer = Arc::clone(&app.observer);
     let text = aside(move || observer.metrics_text()).await;
@@ -67,7 +67,7 @@ pub async fn metrics(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 ///
 /// # Errors
 /// `invalid-parameter`.
-pub async fn log(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn log(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     Ok(answer::json(&app.observer.log()))
 }
@@ -76,7 +76,7 @@ pub async fn log(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 ///
 /// # Errors
 /// `unsupported-media-type`, `value-too-large`, `invalid-request`.
-pub async fn change_log(
+pub(super) async fn change_log(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,
@@ -96,7 +96,7 @@ pub async fn change_log(
 ///
 /// # Errors
 /// `invalid-parameter`.
-pub async fn top(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn top(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     let mut top = app.observer.top();
     top.followers = app.watchers.followers();
@@ -107,7 +107,7 @@ pub async fn top(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 ///
 /// # Errors
 /// `invalid-parameter`.
-pub async fn acknowledge(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn acknowledge(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     let acknowledged = Acknowledged { alarms: app.service.acknowledge_alarms() };
     call.subject = Some(audit::summary(&acknowledged));
@@ -118,7 +118,7 @@ pub async fn acknowledge(app: &App, call: &mut Call<'_>) -> Result<Answer, Failu
 ///
 /// # Errors
 /// `no-such-route` if there is no such code.
-pub async fn error_page(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
+pub(super) async fn error_page(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     error::error_page(name)
 }

@@ -16,7 +16,7 @@ const MAX_QUESTION_BYTES: usize = 4 << 20;
 ///
 /// # Errors
 /// `invalid-parameter`, `not-ready`.
-pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     Ok(answer::json(&app.service.sites()?))
 }
@@ -25,7 +25,7 @@ pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 ///
 /// # Errors
 /// `invalid-parameter`, `invalid-request`, `site-conflict`, `site-unreachable`, `upgrade-unfinished`, `unavailable`.
-pub async fn put(
+pub(super) async fn put(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,
@@ -43,7 +43,7 @@ pub async fn put(
 ///
 /// # Errors
 /// `no-such-site`, `unavailable`.
-pub async fn remove(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn remove(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     app.service.change_site(name_in_path(call, Code::NoSuchSite)?, SiteOrder::Remove).await?;
     Ok(answer::no_content())
 }
@@ -52,7 +52,7 @@ pub async fn remove(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
 ///
 /// # Errors
 /// `no-such-site`, `site-conflict`, `unavailable`.
-pub async fn copy(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn copy(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     app.service.change_site(name_in_path(call, Code::NoSuchSite)?, SiteOrder::Copy).await?;
     Ok(answer::no_content())
 }
@@ -60,8 +60,8 @@ pub async fn copy(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
 /// `POST /v1/cluster/rejoin`.
 ///
 /// # Errors
-/// `site-conflict`, `upgrade-unfinished`, `unavailable`.
-pub async fn rejoin(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+/// `site-conflict`, `unavailable`.
+pub(super) async fn rejoin(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     app.service.rejoin_sites().await?;
     Ok(answer::no_content())
@@ -72,7 +72,7 @@ pub async fn rejoin(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 /// # Errors
 /// `forbidden`, `invalid-bucket`, `invalid-request`, `site-conflict`, `site-rolled-back`, `site-unreachable`,
 /// `upgrade-unfinished`, and the errors of a read.
-pub async fn replicate(
+pub(super) async fn replicate(
     app: &App,
     call: &Call<'_>,
     body: &mut RequestBody<'_>,

@@ -18,7 +18,7 @@ use starling_types::{BucketPattern, Right, TokenId, Ttl};
 ///
 /// # Errors
 /// `invalid-parameter`.
-pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     let tokens = app.service.tokens();
     let tokens = tokens.iter().map(|(id, entry)| view(*id, entry)).collect();
@@ -28,8 +28,8 @@ pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 /// `POST /v1/tokens`: creates a token, and returns its secret. The secret is not stored.
 ///
 /// # Errors
-/// `unsupported-media-type`, `value-too-large`, `invalid-request`, `token-conflict`, `upgrade-unfinished`.
-pub async fn create(
+/// `unsupported-media-type`, `value-too-large`, `invalid-request`, `token-conflict`.
+pub(super) async fn create(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,
@@ -57,7 +57,7 @@ pub async fn create(
 ///
 /// # Errors
 /// `no-such-token`, `token-conflict`, `unavailable` if a node does not confirm it.
-pub async fn revoke(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn revoke(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let id = id_in_path(app, call)?;
     app.service.revoke_token(id).await?;
     Ok(answer::no_content())
@@ -66,8 +66,8 @@ pub async fn revoke(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
 /// `PATCH /v1/tokens/{id}`: changes the limits of all tokens with that token's name.
 ///
 /// # Errors
-/// `no-such-token`, `unsupported-media-type`, `invalid-request`, `upgrade-unfinished`, `unavailable`.
-pub async fn patch(
+/// `no-such-token`, `unsupported-media-type`, `invalid-request`, `unavailable`.
+pub(super) async fn patch(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,

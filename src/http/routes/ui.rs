@@ -117,7 +117,7 @@ impl File {
 ///
 /// # Errors
 /// `invalid-parameter`; `invalid-request` for an `If-None-Match` that is no list of entity tags.
-pub async fn page(call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn page(call: &Call<'_>) -> Result<Answer, Failure> {
     PAGE.serve(call)
 }
 
@@ -125,7 +125,7 @@ pub async fn page(call: &Call<'_>) -> Result<Answer, Failure> {
 ///
 /// # Errors
 /// The errors of [`page`]; `no-such-route` for an unknown file.
-pub async fn file(call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn file(call: &Call<'_>) -> Result<Answer, Failure> {
     let Some(file) = FILES.iter().find(|file| file.name == call.rest()) else {
         let detail = "the page has no such file; it is at /ui";
         return Err(Failure::new(Code::NoSuchRoute, detail));
@@ -137,7 +137,7 @@ pub async fn file(call: &Call<'_>) -> Result<Answer, Failure> {
 ///
 /// # Errors
 /// `invalid-parameter`.
-pub async fn with_slash(call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn with_slash(call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     Ok(redirect("../ui"))
 }
@@ -154,7 +154,7 @@ fn redirect(path: &'static str) -> Answer {
 ///
 /// # Errors
 /// `invalid-parameter`.
-pub async fn index(call: &Call<'_>) -> Result<Answer, Failure> {
+pub(super) async fn index(call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     let types = [("application", "json"), ("text", "html")];
     let mut answer = if accept::preferred(&call.head.headers, &types) == Some(1) {

@@ -14,7 +14,7 @@ impl Access {
     ///
     /// # Errors
     /// [`CallerError`].
-    pub fn identify(&self, proof: Proof<'_>) -> Result<Caller, CallerError> {
+    pub(crate) fn identify(&self, proof: Proof<'_>) -> Result<Caller, CallerError> {
         let Some(tokens) = self.tokens() else {
             // Until the cluster state has tokens, accept only this node's own admin token.
             return self.identify_own(proof);
@@ -73,7 +73,7 @@ impl Access {
     }
 
     /// The stored entries of all tokens, with their ids.
-    pub fn all_tokens(&self) -> Vec<(TokenId, Arc<TokenEntry>)> {
+    pub(crate) fn all_tokens(&self) -> Vec<(TokenId, Arc<TokenEntry>)> {
         let tokens = self.tokens().unwrap_or_default();
         tokens.iter().map(|(id, entry)| (id, Arc::clone(entry))).collect()
     }

@@ -12,7 +12,7 @@ const LONG_MS: u64 = 10 * 365 * 24 * 3_600_000;
 
 impl Access {
     /// Invites a node. Returns the invitation's expiry, in ms since 1970.
-    pub async fn invite(
+    pub(crate) async fn invite(
         self: &Arc<Self>,
         id: InvitationId,
         (node, key): (NodeId, [u8; 32]),
@@ -29,7 +29,7 @@ impl Access {
     }
 
     /// Marks an invitation as used, and binds it to the joining node's `key`.
-    pub async fn redeem(
+    pub(crate) async fn redeem(
         self: &Arc<Self>,
         id: InvitationId,
         key: [u8; 32],
@@ -41,7 +41,7 @@ impl Access {
     }
 
     /// Revokes a certificate: every node that is up refuses it from then on.
-    pub async fn revoke_certificate(
+    pub(crate) async fn revoke_certificate(
         self: &Arc<Self>,
         serial: &Serial,
         until_ms: Option<u64>,

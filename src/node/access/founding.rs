@@ -23,16 +23,16 @@ const TRY_EVERY: Duration = Duration::from_millis(50);
 
 impl Access {
     /// Keeps the node from reporting ready until [`Self::complete_founding`] has ended.
-    pub fn begin_founding(&self) {
+    pub(crate) fn begin_founding(&self) {
         self.is_founding.store(true, Ordering::Relaxed);
     }
 
-    pub fn is_founding(&self) -> bool {
+    pub(crate) fn is_founding(&self) -> bool {
         self.is_founding.load(Ordering::Acquire)
     }
 
     /// Waits until the cluster has left epoch 1. The first voter proposes the next one.
-    pub async fn complete_founding(self: &Arc<Self>) {
+    pub(crate) async fn complete_founding(self: &Arc<Self>) {
         let nodes = self.layout.get().map_or(1, |layout| layout.peers.len()) as u32;
         let attempts = async {
             while let Ok(layout) = self.layout.serving() {

@@ -30,7 +30,7 @@ use starling_types::TokenId;
 /// The delay between attempts to add this node's own token.
 const ADD_AGAIN: Duration = Duration::from_secs(2);
 
-pub struct Access {
+pub(crate) struct Access {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     peers: Arc<Peers>,
@@ -40,7 +40,7 @@ pub struct Access {
 }
 
 impl Access {
-    pub fn new(parts: &CoreParts, register: &Arc<Register>) -> Self {
+    pub(crate) fn new(parts: &CoreParts, register: &Arc<Register>) -> Self {
         let CoreParts { runtime, layout, peers, .. } = parts.clone();
         let is_founding = AtomicBool::new(false);
         Self { runtime, layout, peers, register: Arc::clone(register), is_founding }
@@ -48,7 +48,7 @@ impl Access {
 
     /// Applies `edit` to the cluster state's `Features` by consensus, and waits for every live node to adopt the
     /// result. An edit that changes nothing succeeds.
-    pub async fn decide(
+    pub(crate) async fn decide(
         self: &Arc<Self>,
         edit: impl Fn(&mut Features) -> Result<(), ChangeError> + Sync,
     ) -> Result<Unconfirmed, TopologyError> {
@@ -63,7 +63,10 @@ impl Access {
     }
 
     /// Creates a token, and waits for the live nodes to adopt it.
-    pub async fn create_token(self: &Arc<Self>, new: NewToken) -> Result<MadeToken, TopologyError> {
+    pub(crate) async fn create_token(
+        self: &Arc<Self>,
+        new: NewToken,
+    ) -> Result<MadeToken, TopologyError> {
         let random = &self.runtime.random;
         let token = BearerToken::new(TokenId::new(random.u64()), random.bytes());
         let entry = TokenEntry {
@@ -93,7 +96,7 @@ impl Access {
     }
 
     /// Changes the limits of this token and of all tokens with the same name.
-    pub async fn limit_token(
+    pub(crate) async fn limit_token(
         self: &Arc<Self>,
         id: TokenId,
         patch: LimitsPatch,
@@ -112,7 +115,7 @@ impl Access {
     }
 
     /// Revokes a token on every live node. If it is a node's own token, that node creates a new one.
-    pub async fn revoke_token(self: &Arc<Self>, id: TokenId) -> Result<(), TopologyError> {
+    pub(crate) async fn revoke_token(self: &Arc<Self>, id: TokenId) -> Result<(), TopologyError> {
         let now_ms = self.runtime.agreed_ms();
         let is_there = self.layout.serving()?.state.features.tokens().get(id).is_some();
         let revoked = self.decide(|features| {
@@ -126,12 +129,12 @@ impl Access {
     }
 
     /// The cluster's tokens. `None` until there is a cluster state.
-    pub fn tokens(&self) -> Option<Arc<Tokens>> {
+    pub(crate) fn tokens(&self) -> Option<Arc<Tokens>> {
         self.layout.of_state(|state| Arc::clone(state.features.tokens()))
     }
 
     /// Keeps this node's own token and its `auth` in the cluster state until the node stops.
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         if let Some(own) = self.runtime.settings.auth {
             self.runtime.run(GuardRounds::new(self, own));
         }

@@ -31,7 +31,7 @@ use starling_storage::{KeyRange, ScanLimit, Space};
 use starling_types::{Bucket, NodeId};
 
 /// The name of the task that removes a bucket from this node.
-pub const REMOVAL_TASK: &str = "drop-removal";
+pub(crate) const REMOVAL_TASK: &str = "drop-removal";
 
 /// How long a request waits for the end of a drop.
 const REQUEST_WAITS: Duration = Duration::from_secs(5);
@@ -63,7 +63,7 @@ struct Confirmation {
     revision: u64,
 }
 
-pub struct BucketDrops {
+pub(crate) struct BucketDrops {
     parts: CoreParts,
     register: Arc<Register>,
     epochs: Arc<Epochs>,
@@ -75,7 +75,7 @@ pub struct BucketDrops {
 }
 
 impl BucketDrops {
-    pub fn new(
+    pub(crate) fn new(
         parts: &CoreParts,
         register: &Arc<Register>,
         epochs: &Arc<Epochs>,
@@ -93,7 +93,7 @@ impl BucketDrops {
     }
 
     /// Carries out drops until the node stops.
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         self.parts.runtime.run(Emptying { drops: Arc::clone(self), pause: Duration::ZERO });
         self.parts.runtime.run(DropRounds { drops: Arc::clone(self), ready: None });
         let replica = Arc::clone(&self.parts.replica);
@@ -106,7 +106,10 @@ impl BucketDrops {
     }
 
     /// Drops a bucket, or joins its running drop. Returns when the drop has finished, or after [`REQUEST_WAITS`].
-    pub async fn drop_bucket(self: &Arc<Self>, bucket: &Bucket) -> Result<(), TopologyError> {
+    pub(crate) async fn drop_bucket(
+        self: &Arc<Self>,
+        bucket: &Bucket,
+    ) -> Result<(), TopologyError> {
         let until = Instant::now() + REQUEST_WAITS;
         let number = loop {
             let layout = self.parts.layout.coordinating()?;
@@ -180,7 +183,7 @@ impl BucketDrops {
     }
 
     /// The nodes that have not confirmed the running drop, for an operator.
-    pub fn waiting_for(&self, layout: &Layout) -> Vec<NodeId> {
+    pub(crate) fn waiting_for(&self, layout: &Layout) -> Vec<NodeId> {
         *self.looked_at.lock() = Some(Instant::now());
         self.unconfirmed(layout)
     }
@@ -193,7 +196,7 @@ impl BucketDrops {
 
     /// Tells a peer whether this node has confirmed the drop in cluster state `at`. Waits up to [`ANSWER_WAITS`] for
     /// the confirmation.
-    pub async fn answer(&self, at: &StateStamp) -> Reply {
+    pub(crate) async fn answer(&self, at: &StateStamp) -> Reply {
         let layout = self.parts.layout.serving_at(at)?;
         let revision = |it: &Option<Confirmation>| {
             Some(it.as_ref().filter(|it| it.at.has_ring_of(&layout))?.revision)
@@ -328,7 +331,7 @@ impl BucketDrops {
     ///
     /// # Errors
     /// [`StartError::ForgottenDrops`], or the disk fails.
-    pub async fn catch_up(&self, serve: impl FnOnce()) -> Result<(), StartError> {
+    pub(crate) async fn catch_up(&self, serve: impl FnOnce()) -> Result<(), StartError> {
         let CoreParts { runtime, replica, .. } = &self.parts;
         let _no_adoption = self.epochs.kept.lock().await;
         let layout = self.parts.layout.get().expect("a node starts in a layout");

@@ -22,7 +22,7 @@ use starling_types::{Bucket, NodeId};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-pub struct GroupFounder {
+pub(crate) struct GroupFounder {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     register: Arc<Register>,
@@ -50,18 +50,18 @@ impl Recurring for FoundingRounds {
 }
 
 impl GroupFounder {
-    pub fn new(parts: &CoreParts, register: &Arc<Register>, exact: &Arc<Exact>) -> Self {
+    pub(crate) fn new(parts: &CoreParts, register: &Arc<Register>, exact: &Arc<Exact>) -> Self {
         let CoreParts { runtime, layout, .. } = parts.clone();
         Self { runtime, layout, register: Arc::clone(register), exact: Arc::clone(exact) }
     }
 
     /// Starts a task that founds new groups and refounds lost ones. The task runs until the node stops.
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         self.runtime.run(FoundingRounds(Arc::clone(self)));
     }
 
     /// Refounds all groups that are waiting for an operator to accept data loss. Returns their number.
-    pub async fn accept_loss(&self) -> u64 {
+    pub(crate) async fn accept_loss(&self) -> u64 {
         let Some(layout) = self.layout.get() else { return 0 };
         let mut count = 0;
         for (bucket, _) in layout.state.features.exact_buckets() {
@@ -74,7 +74,7 @@ impl GroupFounder {
     ///
     /// # Errors
     /// [`TopologyError`]. The group is unchanged, unless the error says that the choice may have been applied.
-    pub async fn choose(&self, bucket: &Bucket, node: &NodeId) -> Result<(), TopologyError> {
+    pub(crate) async fn choose(&self, bucket: &Bucket, node: &NodeId) -> Result<(), TopologyError> {
         let layout = self.layout.serving()?;
         let survey = self.exact.survey(&layout, bucket).await;
         let survey =

@@ -12,7 +12,7 @@ use starling_protocol::cluster::Features;
 /// How often a leader looks at the builds while its bucket has a former index.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-pub struct FormerIndexRounds(pub Arc<Buckets>);
+pub(crate) struct FormerIndexRounds(pub Arc<Buckets>);
 
 impl Recurring for FormerIndexRounds {
     const NAME: &'static str = "former-indexes";

@@ -52,12 +52,12 @@ impl ClusterBuilds {
         state.filter(|_| is_exact || !self.lacks_a_node)
     }
 
-    pub fn has_failed(&self, bucket: &Bucket, index: &DeclaredIndex) -> bool {
+    pub(super) fn has_failed(&self, bucket: &Bucket, index: &DeclaredIndex) -> bool {
         matches!(self.build_of(bucket, index), Some(BuildState::Failed(..)))
     }
 
     /// An index is not ready while its former index still serves.
-    pub fn fill_in(&self, bucket: &Bucket, view: &mut BucketView) {
+    pub(super) fn fill_in(&self, bucket: &Bucket, view: &mut BucketView) {
         let features = &self.layout.state.features;
         view.former_indexes = views_of(features.former_indexes(bucket));
         for name in view.indexes.keys() {
@@ -80,7 +80,7 @@ impl ClusterBuilds {
     }
 
     /// Whether a member of an exact bucket still has an index that was dropped. That index may still refuse writes.
-    pub fn has_dropped_index(&self, bucket: &Bucket) -> bool {
+    pub(super) fn has_dropped_index(&self, bucket: &Bucket) -> bool {
         let declared = self.layout.state.features.kept_indexes(bucket);
         self.reports_of(bucket)
             .flat_map(|report| &report.indexes)
@@ -90,7 +90,11 @@ impl ClusterBuilds {
 
 impl Buckets {
     /// One page of a query. Restarts the page if the cluster state changes.
-    pub async fn find(&self, list: List, query: IndexQuery) -> Result<ListAnswer, FindError> {
+    pub(crate) async fn find(
+        &self,
+        list: List,
+        query: IndexQuery,
+    ) -> Result<ListAnswer, FindError> {
         loop {
             let layout = self.layout.serving()?;
             let page = self.find_in(&layout, &list, &query).await;
@@ -161,7 +165,7 @@ impl Buckets {
     }
 
     /// Responds to a node that works with the same cluster state.
-    pub async fn answer_index(
+    pub(crate) async fn answer_index(
         &self,
         at: &StateStamp,
         ask: IndexAsk,
@@ -177,7 +181,7 @@ impl Buckets {
     }
 
     /// Fills in the states of the buckets' indexes.
-    pub async fn add_index_states(&self, buckets: Vec<(&Bucket, &mut BucketView)>) {
+    pub(crate) async fn add_index_states(&self, buckets: Vec<(&Bucket, &mut BucketView)>) {
         if buckets.iter().any(|(_, view)| !view.indexes.is_empty())
             && let Ok(builds) = self.cluster_builds().await
         {
@@ -186,7 +190,7 @@ impl Buckets {
     }
 
     /// The states of this node's indexes.
-    pub fn own_builds(&self, layout: &Layout) -> Vec<BuildReport> {
+    pub(crate) fn own_builds(&self, layout: &Layout) -> Vec<BuildReport> {
         [self.replica.indexes.reports(layout), self.exact.build_reports(layout)].concat()
     }
 

@@ -43,7 +43,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(15);
 /// The incomplete vnodes of each node that has reported them.
 type IncompleteVnodes = BTreeMap<NodeId, VnodeSet>;
 
-pub struct BucketKinds {
+pub(crate) struct BucketKinds {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     peers: Arc<Peers>,
@@ -83,7 +83,7 @@ impl Recurring for KindRounds {
 }
 
 impl BucketKinds {
-    pub fn new(
+    pub(crate) fn new(
         parts: &CoreParts,
         register: &Arc<Register>,
         exact: &Arc<Exact>,
@@ -101,7 +101,7 @@ impl BucketKinds {
     }
 
     /// Starts a task that reopens the buckets that abandoned updates left closed. The task runs until the node stops.
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         self.runtime.run(KindRounds { kinds: Arc::clone(self), closed: BTreeSet::new() });
     }
 

@@ -20,13 +20,13 @@ mod views;
 use std::sync::Arc;
 
 use self::drops::BucketDrops;
-pub use self::drops::REMOVAL_TASK;
+pub(crate) use self::drops::REMOVAL_TASK;
 use self::exact_founding::GroupFounder;
-pub use self::former_indexes::FormerIndexRounds;
+pub(crate) use self::former_indexes::FormerIndexRounds;
 use self::kind::BucketKinds;
-pub use self::properties::EditTerms;
+pub(crate) use self::properties::EditTerms;
 use self::quotas::Quotas;
-pub use self::used_names::UsedNameRounds;
+pub(crate) use self::used_names::UsedNameRounds;
 use crate::cluster::{Cluster, Register};
 use crate::coordinator::Coordinator;
 use crate::exact::Exact;
@@ -37,7 +37,7 @@ use crate::replica::Replica;
 use crate::runtime::Runtime;
 use crate::sites::Sharing;
 
-pub struct Buckets {
+pub(crate) struct Buckets {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     replica: Arc<Replica>,
@@ -53,7 +53,7 @@ pub struct Buckets {
 }
 
 impl Buckets {
-    pub fn new(
+    pub(crate) fn new(
         parts: &CoreParts,
         cluster: &Cluster,
         coordinator: &Arc<Coordinator>,

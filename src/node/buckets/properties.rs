@@ -26,7 +26,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(25);
 
 /// The options of a change of a bucket.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct EditTerms {
+pub(crate) struct EditTerms {
     /// The patch's indexes, if given, replace all existing ones.
     pub is_whole: bool,
     /// Nodes that don't respond need not confirm that the bucket is empty.
@@ -36,7 +36,7 @@ pub struct EditTerms {
 impl Buckets {
     /// Changes a bucket's properties; `None` resets all to their defaults. Waits a few seconds for new indexes to be
     /// built. The returned flag is true if work continues in the background.
-    pub async fn edit(
+    pub(crate) async fn edit(
         &self,
         bucket: Bucket,
         patch: Option<BucketPatch>,

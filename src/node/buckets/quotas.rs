@@ -45,11 +45,11 @@ pub(crate) struct Quotas {
 }
 
 impl Quotas {
-    pub fn new(parts: &CoreParts, exact: &Arc<Exact>) -> Self {
+    pub(crate) fn new(parts: &CoreParts, exact: &Arc<Exact>) -> Self {
         Self { parts: parts.clone(), exact: Arc::clone(exact), used: ArcSwap::default() }
     }
 
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         let quotas = Arc::downgrade(self);
         self.parts
             .runtime
@@ -59,19 +59,24 @@ impl Quotas {
     }
 
     /// The last computed size of a bucket with a quota.
-    pub fn used_bytes(&self, bucket: &Bucket) -> Option<u64> {
+    pub(crate) fn used_bytes(&self, bucket: &Bucket) -> Option<u64> {
         self.used.load().get(bucket).copied()
     }
 
     /// The buckets whose last computed sizes exceed their quotas.
-    pub fn exceeded(&self, layout: &Layout) -> Vec<Bucket> {
+    pub(crate) fn exceeded(&self, layout: &Layout) -> Vec<Bucket> {
         let quotas = layout.state.features.quotas();
         let exceeded = quotas.filter(|(bucket, quota)| self.used_bytes(bucket) > Some(*quota));
         exceeded.map(|(bucket, _)| bucket.clone()).collect()
     }
 
     /// Tells a node the sizes of buckets in some of this node's vnodes.
-    pub async fn answer(&self, at: &StateStamp, buckets: &[Bucket], vnodes: &[VnodeId]) -> Reply {
+    pub(crate) async fn answer(
+        &self,
+        at: &StateStamp,
+        buckets: &[Bucket],
+        vnodes: &[VnodeId],
+    ) -> Reply {
         let CoreParts { runtime, layout, replica, .. } = &self.parts;
         layout.serving_at(at)?;
         if vnodes.iter().any(|vnode| replica.vnodes.is_incomplete(*vnode)) {

@@ -25,7 +25,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The pause after a search that has found too many names.
 const SEARCH_AGAIN_AFTER: Duration = Duration::from_hours(1);
 
-pub struct UsedNameRounds {
+pub(crate) struct UsedNameRounds {
     parts: CoreParts,
     register: Arc<Register>,
     /// The last state in which nothing was left to do.
@@ -61,7 +61,7 @@ impl Recurring for UsedNameRounds {
 }
 
 impl UsedNameRounds {
-    pub fn new(parts: &CoreParts, register: &Arc<Register>) -> Self {
+    pub(crate) fn new(parts: &CoreParts, register: &Arc<Register>) -> Self {
         let register = Arc::clone(register);
         Self { parts: parts.clone(), register, done_at: None, pause: Duration::ZERO }
     }

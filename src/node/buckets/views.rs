@@ -23,7 +23,7 @@ const GROUPS_AT_ONCE: usize = 32;
 
 impl Buckets {
     /// A bucket's properties.
-    pub fn view(&self, bucket: &Bucket) -> Result<BucketView, OperationError> {
+    pub(crate) fn view(&self, bucket: &Bucket) -> Result<BucketView, OperationError> {
         Ok(self.view_at(&*self.layout.serving()?, bucket))
     }
 
@@ -45,7 +45,7 @@ impl Buckets {
     }
 
     /// The buckets that the cluster state or the settings name.
-    pub fn named(&self) -> Result<Vec<(Bucket, BucketView)>, OperationError> {
+    pub(crate) fn named(&self) -> Result<Vec<(Bucket, BucketView)>, OperationError> {
         let layout = self.layout.serving()?;
         let dropping = layout.state.features.drops().running();
         let decided = layout.state.buckets_with_properties().chain(dropping);
@@ -56,7 +56,7 @@ impl Buckets {
     }
 
     /// Whether [`Self::named`] may return more than `count` buckets.
-    pub fn names_more_than(&self, count: usize) -> bool {
+    pub(crate) fn names_more_than(&self, count: usize) -> bool {
         self.layout.serving().is_ok_and(|layout| {
             let set = self.runtime.settings.buckets.keys();
             set.chain(layout.state.buckets_with_properties()).nth(count).is_some()
@@ -64,7 +64,7 @@ impl Buckets {
     }
 
     /// The buckets that hold keys or expired values.
-    pub async fn census(&self) -> Result<BTreeMap<Bucket, BucketContents>, OperationError> {
+    pub(crate) async fn census(&self) -> Result<BTreeMap<Bucket, BucketContents>, OperationError> {
         let layout = self.layout.serving()?;
         let mut all = count_keys(&self.peers, &layout).await?;
         all.extend(self.count_exact(&layout).await?);

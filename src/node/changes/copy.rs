@@ -16,7 +16,7 @@ use starling_types::Level;
 
 impl Asking<'_> {
     /// The current end of each node's change list. A new reader gets the changes after these stamps.
-    pub async fn present_stamps(&self) -> Result<Stamps, FollowError> {
+    pub(super) async fn present_stamps(&self) -> Result<Stamps, FollowError> {
         if self.is_exact() {
             return Ok(Stamps::at_revision(self.revision().await?));
         }
@@ -29,7 +29,7 @@ impl Asking<'_> {
 
     /// Reads the next page of the initial copy, and advances `position` past it. `None` if the position's cursor is no
     /// longer valid.
-    pub async fn copy(
+    pub(super) async fn copy(
         &self,
         follow: &Follow,
         position: &mut FeedPosition,
@@ -63,7 +63,7 @@ impl Asking<'_> {
 
     /// Like [`Self::copy`], but returns record digests for another site's pull. Expiries need no special care here,
     /// because an expiry does not change a record's digest.
-    pub async fn copy_digests(
+    pub(super) async fn copy_digests(
         &self,
         limit: usize,
         position: &mut FeedPosition,

@@ -85,7 +85,7 @@ pub(super) struct Hub {
 }
 
 impl Hub {
-    pub fn start(changes: &Arc<Changes>, bucket: Bucket) -> Arc<Self> {
+    pub(super) fn start(changes: &Arc<Changes>, bucket: Bucket) -> Arc<Self> {
         let (waiting, news) = (Watched::new(Vec::new()), Watched::new(0));
         let hub = Arc::new(Self { bucket, waiting, news, earlier: Mutex::default() });
         let (running, all) = (Arc::clone(&hub), Arc::clone(changes));
@@ -100,7 +100,7 @@ impl Hub {
     }
 
     /// Waits for the next round. `None` if the round was cancelled.
-    pub async fn round(&self, ask: RoundAsk) -> Option<RoundOutcome> {
+    pub(super) async fn round(&self, ask: RoundAsk) -> Option<RoundOutcome> {
         let (sender, receiver) = oneshot::channel();
         self.waiting.change(|waiting| {
             waiting.push((ask, sender));
@@ -110,7 +110,7 @@ impl Hub {
     }
 
     /// Prepares calls about this bucket in the given layout.
-    pub fn asking<'a>(
+    pub(super) fn asking<'a>(
         &'a self,
         changes: &'a Changes,
         layout: &'a Layout,

@@ -92,7 +92,7 @@ impl KeyWatch for KeyWait {
 }
 
 impl KeyWait {
-    pub fn new(changes: &Arc<Changes>, path: KeyPath) -> Self {
+    pub(super) fn new(changes: &Arc<Changes>, path: KeyPath) -> Self {
         Self {
             changes: Arc::clone(changes),
             path,

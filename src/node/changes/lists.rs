@@ -32,14 +32,14 @@ fn holders_of(set: &ReplicaSet) -> Holders {
 
 /// The replicas of all partitions. Buckets with the same `n` share them, for as long as the ring stays.
 #[derive(Default)]
-pub struct KnownHolders {
+pub(crate) struct KnownHolders {
     ring: Option<RingVersion>,
     /// By the present `n` and the next one.
     tables: BTreeMap<[ReplicationFactor; 2], Arc<[Holders]>>,
 }
 
 impl KnownHolders {
-    pub fn of(&mut self, layout: &Layout, bucket: &Bucket) -> Arc<[Holders]> {
+    pub(crate) fn of(&mut self, layout: &Layout, bucket: &Bucket) -> Arc<[Holders]> {
         let (state, ring) = (&layout.state, layout.state.ring_version());
         if self.ring.replace(ring) != Some(ring) {
             self.tables.clear();
@@ -61,23 +61,23 @@ pub(super) struct Asking<'a> {
 }
 
 impl Asking<'_> {
-    pub fn path(&self, key: &Key) -> KeyPath {
+    pub(super) fn path(&self, key: &Key) -> KeyPath {
         KeyPath { bucket: self.bucket.clone(), key: key.clone() }
     }
 
     /// The initial state of a key, before any replica has reported on it.
-    pub fn round_key(&self, key: &Key) -> RoundKey {
+    pub(super) fn round_key(&self, key: &Key) -> RoundKey {
         RoundKey::new(holders_of(&self.layout.replica_set(&self.path(key))))
     }
 
     /// The nodes that are up.
-    pub fn nodes(&self) -> impl Iterator<Item = (DiskId, &Arc<Peer>)> {
+    pub(super) fn nodes(&self) -> impl Iterator<Item = (DiskId, &Arc<Peer>)> {
         let up = self.layout.peers.iter().filter(|peer| self.layout.is_up(peer));
         up.map(|peer| (peer.incarnation.into(), peer))
     }
 
     /// Fetches the change lists of all nodes that respond.
-    pub async fn lists(
+    pub(super) async fn lists(
         &self,
         ask: impl Fn(DiskId) -> ChangesAsk,
     ) -> BTreeMap<DiskId, ListedChanges> {
@@ -97,7 +97,7 @@ impl Asking<'_> {
     }
 
     /// Fetches the state of these keys from each replica that `is_asked` selects.
-    pub async fn look(
+    pub(super) async fn look(
         &self,
         keys: &mut BTreeMap<Key, RoundKey>,
         is_asked: impl Fn(DiskId) -> bool,

@@ -44,7 +44,7 @@ pub(super) struct LogPage {
 impl LogRound {
     /// Returns a page of the changes after revision `after`. `None` if that revision is too old: later deletions have
     /// already been pruned from the change list.
-    pub fn page(&self, after: u64, prefix: &[u8], limit: usize) -> Option<LogPage> {
+    pub(super) fn page(&self, after: u64, prefix: &[u8], limit: usize) -> Option<LogPage> {
         if after < self.complete_after {
             return None;
         }
@@ -63,17 +63,21 @@ impl LogRound {
 }
 
 impl Asking<'_> {
-    pub fn is_exact(&self) -> bool {
+    pub(super) fn is_exact(&self) -> bool {
         self.layout.state.features.exact(self.bucket).is_some()
     }
 
     /// The revision of the bucket's last write.
-    pub async fn revision(&self) -> Result<u64, FollowError> {
+    pub(super) async fn revision(&self) -> Result<u64, FollowError> {
         let list = self.list_of(Bytes::new(), 0, false, None);
         Ok(self.changes.exact.changes(&list, u64::MAX - 1).await?.revision)
     }
 
-    pub async fn log_round(&self, plan: &RoundPlan, news: u64) -> Result<LogRound, FollowError> {
+    pub(super) async fn log_round(
+        &self,
+        plan: &RoundPlan,
+        news: u64,
+    ) -> Result<LogRound, FollowError> {
         let list = self.list_of(plan.common_prefix(), plan.most_keys, plan.with_values, None);
         let ExactChanges { keys, has_more, read_to, revision, complete_after, share, .. } =
             self.changes.exact.changes(&list, plan.after.revision()).await?;
@@ -96,7 +100,7 @@ impl Asking<'_> {
     }
 
     /// Builds the request for the first page of a quorum listing of the keys with `prefix`.
-    pub fn list_of(
+    pub(super) fn list_of(
         &self,
         prefix: Bytes,
         limit: usize,

@@ -41,7 +41,7 @@ use starling_api::replication::DigestsPage;
 use starling_protocol::changes::FeedOrigin;
 use starling_types::{Bucket, KeyPath, RequestId};
 
-pub struct Changes {
+pub(crate) struct Changes {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     peers: Arc<Peers>,
@@ -52,7 +52,11 @@ pub struct Changes {
 }
 
 impl Changes {
-    pub fn new(parts: &CoreParts, coordinator: &Arc<Coordinator>, exact: &Arc<Exact>) -> Self {
+    pub(crate) fn new(
+        parts: &CoreParts,
+        coordinator: &Arc<Coordinator>,
+        exact: &Arc<Exact>,
+    ) -> Self {
         let CoreParts { runtime, layout, peers, .. } = parts.clone();
         Self {
             runtime,
@@ -66,13 +70,16 @@ impl Changes {
     }
 
     /// Begins to follow a bucket.
-    pub fn follow(self: &Arc<Self>, follow: Follow) -> Result<Box<dyn Follower>, FollowError> {
+    pub(crate) fn follow(
+        self: &Arc<Self>,
+        follow: Follow,
+    ) -> Result<Box<dyn Follower>, FollowError> {
         origin_of(&*self.layout.serving()?, &follow.bucket)?;
         Ok(Box::new(FeedReader::new(self, follow)?))
     }
 
     /// Returns one page of changed keys and their digests, for another site's pull.
-    pub async fn page_for_site(
+    pub(crate) async fn page_for_site(
         self: &Arc<Self>,
         follow: Follow,
         patience: &Patience,
@@ -81,7 +88,10 @@ impl Changes {
     }
 
     /// Begins to wait for a key.
-    pub fn watch_key(self: &Arc<Self>, path: KeyPath) -> Result<Box<dyn KeyWatch>, FollowError> {
+    pub(crate) fn watch_key(
+        self: &Arc<Self>,
+        path: KeyPath,
+    ) -> Result<Box<dyn KeyWatch>, FollowError> {
         self.layout.serving()?;
         Ok(Box::new(KeyWait::new(self, path)))
     }

@@ -8,12 +8,12 @@ use starling_protocol::changes::{ChangeStamp, DiskId, FeedRound, ListedChanges, 
 use starling_types::Key;
 
 impl Asking<'_> {
-    pub fn has(&self, bug: PlantedBug) -> bool {
+    pub(super) fn has(&self, bug: PlantedBug) -> bool {
         self.changes.runtime.instruments.has(bug)
     }
 
     /// Builds a round from these lists, applying any planted bug.
-    pub fn round_of(&self, mut lists: BTreeMap<DiskId, ListedChanges>) -> FeedRound {
+    pub(super) fn round_of(&self, mut lists: BTreeMap<DiskId, ListedChanges>) -> FeedRound {
         let mut partitions = self.partitions.clone();
         if self.has(PlantedBug::OneReplicaFollowed) {
             for (disk, list) in &mut lists {
@@ -31,7 +31,7 @@ impl Asking<'_> {
     }
 
     /// Applies any planted bug to the replicas' reports about the keys.
-    pub fn spoil(&self, keys: &mut BTreeMap<Key, RoundKey>) {
+    pub(super) fn spoil(&self, keys: &mut BTreeMap<Key, RoundKey>) {
         if self.has(PlantedBug::OneReplicaLeavesOut) {
             keys.values_mut().for_each(|key| key.holders.majority = 1);
         } else if self.has(PlantedBug::GoneKeyLeftOut) {

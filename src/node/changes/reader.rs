@@ -119,7 +119,7 @@ impl Follower for FeedReader {
 }
 
 impl FeedReader {
-    pub fn new(changes: &Arc<Changes>, follow: Follow) -> Result<Self, FollowError> {
+    pub(super) fn new(changes: &Arc<Changes>, follow: Follow) -> Result<Self, FollowError> {
         let standpoint = match &follow.since {
             Since::Now => Standpoint::Now,
             Since::Beginning => Standpoint::Beginning,
@@ -140,11 +140,14 @@ impl FeedReader {
         })
     }
 
-    pub fn for_key(self) -> Self {
+    pub(super) fn for_key(self) -> Self {
         Self { audience: Audience::KeyWait, ..self }
     }
 
-    pub async fn page_for_site(mut self, patience: &Patience) -> Result<DigestsPage, FollowError> {
+    pub(super) async fn page_for_site(
+        mut self,
+        patience: &Patience,
+    ) -> Result<DigestsPage, FollowError> {
         self.audience = Audience::Site;
         let mut stride = self.next_stride(patience).await?;
         while is_blocked(&stride) {

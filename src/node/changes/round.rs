@@ -40,7 +40,7 @@ pub(super) struct RoundPlan {
 }
 
 impl RoundPlan {
-    pub fn common_prefix(&self) -> Bytes {
+    pub(super) fn common_prefix(&self) -> Bytes {
         let (Some(first), Some(last)) = (self.prefixes.first(), self.prefixes.last()) else {
             return Bytes::new();
         };
@@ -67,7 +67,12 @@ pub(super) struct FinishedRound {
 }
 
 impl Asking<'_> {
-    pub async fn round(&self, plan: &RoundPlan, origin: FeedOrigin, news: u64) -> FinishedRound {
+    pub(super) async fn round(
+        &self,
+        plan: &RoundPlan,
+        origin: FeedOrigin,
+        news: u64,
+    ) -> FinishedRound {
         // Fetch many change list entries even for a small page, because most may be filtered out.
         let most =
             plan.most_keys.max(self.changes.runtime.instruments.list_steps().least_records) as u32;

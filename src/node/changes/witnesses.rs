@@ -23,7 +23,7 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Changes {
     /// Returns this node's current witness, or `None` if its disk was rolled back to before `seen`.
-    pub fn answer_witness(&self, seen: Witness) -> Option<Witness> {
+    pub(crate) fn answer_witness(&self, seen: Witness) -> Option<Witness> {
         let starts = &self.peers.starts;
         (starts.lacks_here(seen) != Some(true)).then(|| starts.own_mark().to_witness())
     }
@@ -43,7 +43,7 @@ impl Asking<'_> {
     /// Checks the witnesses of the nodes that have restarted since the reader last read. Each such node is asked
     /// whether its disk still has all writes up to the witness's disk position. If so, the node's new witness replaces
     /// the old one. Returns false if a disk was rolled back.
-    pub async fn confirm(&self, witnesses: &mut Witnesses) -> bool {
+    pub(super) async fn confirm(&self, witnesses: &mut Witnesses) -> bool {
         let has_started = |peer: &&Arc<Peer>| {
             let seen = witnesses.get(&peer.incarnation.into());
             seen.is_some_and(|seen| {
@@ -80,7 +80,7 @@ impl Asking<'_> {
 
     /// Advances each witness to its node's latest known disk position. A witness from an earlier boot stays unchanged
     /// until `confirm` has checked it.
-    pub fn renew(&self, witnesses: &mut Witnesses) {
+    pub(super) fn renew(&self, witnesses: &mut Witnesses) {
         let listed = || self.layout.peers.iter().map(|peer| DiskTag::from(peer.incarnation));
         witnesses.retain(|disk, _| listed().any(|it| it == *disk));
         let set = self.is_exact().then(|| holders(self.layout, self.bucket));

@@ -27,7 +27,7 @@ const CANDIDATE_AGE: Duration = Duration::from_secs(5);
 const QUIET: Duration = Duration::from_secs(3);
 const LONGEST_GATHERING: Duration = Duration::from_secs(60);
 
-pub struct Candidates {
+pub(crate) struct Candidates {
     transitions: Arc<Transitions>,
     /// The candidates that have announced themselves here, and when they last did.
     announced: Mutex<BTreeMap<NodeId, (Candidate, Instant)>>,
@@ -46,7 +46,7 @@ struct Applicant {
 }
 
 impl Candidates {
-    pub fn new(transitions: &Arc<Transitions>) -> Self {
+    pub(crate) fn new(transitions: &Arc<Transitions>) -> Self {
         Self {
             transitions: Arc::clone(transitions),
             announced: Mutex::default(),
@@ -57,7 +57,7 @@ impl Candidates {
     }
 
     /// The candidates that have announced themselves to this node.
-    pub fn announced(&self) -> Vec<Candidate> {
+    pub(crate) fn announced(&self) -> Vec<Candidate> {
         let mut announced = self.announced.lock();
         announced.retain(|_, (_, at)| at.elapsed() < CANDIDATE_AGE);
         announced.values().map(|(candidate, _)| candidate.clone()).collect()
@@ -88,7 +88,7 @@ impl Candidates {
     }
 
     /// Notes a node that wants to join, and tells it the state. `known` is its state, if it takes a delta.
-    pub fn answer_join(&self, candidate: &Candidate, known: Option<&StateStamp>) -> Reply {
+    pub(crate) fn answer_join(&self, candidate: &Candidate, known: Option<&StateStamp>) -> Reply {
         let layout = self.transitions.layout.get().ok_or(Refusal::NotServing)?;
         let joiner = &candidate.joiner;
         if !layout.state.lists(&joiner.id, joiner.incarnation) {
@@ -119,7 +119,7 @@ impl Candidates {
 
     /// Takes a candidate's own request. A node that replaces itself is added at once. A new node is added together with
     /// the other applicants.
-    pub async fn answer_apply(&self, change: Change) -> Reply {
+    pub(crate) async fn answer_apply(&self, change: Change) -> Reply {
         let layout = self.transitions.layout.serving().map_err(|_| Refusal::NotServing)?;
         let applied = match &change.join[..] {
             [joiner] if change.replace.is_empty() => self.gather(&layout, joiner).await,

@@ -99,7 +99,7 @@ impl Topology {
     }
 
     /// The cluster, as far as this node knows.
-    pub fn cluster_view(&self) -> Result<ClusterView, OperationError> {
+    pub(crate) fn cluster_view(&self) -> Result<ClusterView, OperationError> {
         let layout = self.layout.serving()?;
         let state = &layout.state;
         let mut nodes: BTreeMap<(NodeId, u8), NodeView> = BTreeMap::new();

@@ -31,18 +31,18 @@ const SEND_AGAIN: Duration = Duration::from_millis(100);
 /// Nodes that seem to be up, but did not confirm an update in time. The update is committed regardless.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "these nodes may still use the previous state"]
-pub struct Unconfirmed(Vec<NodeId>);
+pub(crate) struct Unconfirmed(Vec<NodeId>);
 
 impl Unconfirmed {
     /// Fails if any node has not confirmed the update.
-    pub fn refuse(self) -> Result<(), TopologyError> {
+    pub(crate) fn refuse(self) -> Result<(), TopologyError> {
         if self.0.is_empty() { Ok(()) } else { Err(TopologyError::Unconfirmed(self.0)) }
     }
 }
 
 impl Register {
     /// Changes features of the cluster state, and tells all nodes that are up.
-    pub async fn edit(
+    pub(crate) async fn edit(
         self: &Arc<Self>,
         edit: impl Fn(&mut Features) -> Result<(), ChangeError> + Sync,
     ) -> Result<(), TopologyError> {
@@ -56,7 +56,7 @@ impl Register {
     }
 
     /// Waits until every other live node has adopted `state` or a later one.
-    pub async fn confirm(&self, state: &ClusterState) -> Unconfirmed {
+    pub(crate) async fn confirm(&self, state: &ClusterState) -> Unconfirmed {
         let Some(layout) = self.layout.get() else { return Unconfirmed(Vec::new()) };
         let state =
             &match (layout.state.recovery, layout.state.epoch) >= (state.recovery, state.epoch) {

@@ -59,7 +59,7 @@ const RECENT_STATES: usize = 2;
 /// How often a slow adoption checks whether the disk hangs.
 const CHECK_DISK_EVERY: Duration = Duration::from_millis(250);
 
-pub struct Epochs {
+pub(crate) struct Epochs {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -82,7 +82,7 @@ pub struct Epochs {
 
 /// Why a state was not adopted.
 #[derive(Debug, thiserror::Error)]
-pub enum AdoptError {
+pub(super) enum AdoptError {
     #[error("another state is known for the same epoch")]
     Forked,
     #[error("it belongs to another cluster")]
@@ -100,7 +100,7 @@ pub enum AdoptError {
 }
 
 impl Epochs {
-    pub fn new(parts: &CoreParts, transfer: &Arc<Transfer>, past: &Arc<OwnPast>) -> Self {
+    pub(crate) fn new(parts: &CoreParts, transfer: &Arc<Transfer>, past: &Arc<OwnPast>) -> Self {
         let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
         let recoveries = tokio::sync::Mutex::new(Recoveries::new(&runtime.opened));
         Self {
@@ -121,13 +121,13 @@ impl Epochs {
     }
 
     /// Takes the newest state that this node has received while it has no layout.
-    pub fn take_offered(&self) -> Option<ClusterState> {
+    pub(crate) fn take_offered(&self) -> Option<ClusterState> {
         self.offered.lock().take()
     }
 
     /// Whether a forced recovery makes the current state unusable: not all survivors have stored it yet, or a later
     /// recovery has removed this node.
-    pub fn is_between_recoveries(&self, present: &StateStamp) -> bool {
+    pub(crate) fn is_between_recoveries(&self, present: &StateStamp) -> bool {
         // A held lock means that an update is running. The peer will ask again in that case.
         let is_pending = self.recoveries.try_lock().is_ok_and(|known| known.is_pending(present));
         let kept = self.kept.try_lock().ok().and_then(|kept| kept.stamp);
@@ -142,7 +142,7 @@ impl Epochs {
     }
 
     /// The result of a delta; `None` if this node lacks its base. The result need not be decided.
-    pub fn resolve(&self, delta: &StateDelta) -> Option<StampedState> {
+    pub(crate) fn resolve(&self, delta: &StateDelta) -> Option<StampedState> {
         let layout = self.layout.get()?;
         let known = |stamp: StateStamp| match layout.stamp == stamp {
             true => Some(layout.stamped()),
@@ -153,7 +153,7 @@ impl Epochs {
     }
 
     /// Sends the cluster state to a node that asks. `known` is that node's state, if it takes a delta.
-    pub fn answer_state(&self, known: Option<&StateStamp>) -> Reply {
+    pub(crate) fn answer_state(&self, known: Option<&StateStamp>) -> Reply {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         if self.is_between_recoveries(&layout.stamp) {
             return Err(Refusal::NotServing);
@@ -254,7 +254,7 @@ impl Epochs {
     }
 
     /// Stores a decided state without adopting it. After a crash, this node starts with the stored state.
-    pub async fn answer_keep(self: &Arc<Self>, state: &StampedState) -> Reply {
+    pub(crate) async fn answer_keep(self: &Arc<Self>, state: &StampedState) -> Reply {
         let mut kept = self.kept.lock().await;
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         let stamp = state.stamp;
@@ -269,7 +269,7 @@ impl Epochs {
     }
 
     /// Adopts a state that a peer sends.
-    pub async fn answer_learn(self: &Arc<Self>, state: StampedState) -> Reply {
+    pub(crate) async fn answer_learn(self: &Arc<Self>, state: StampedState) -> Reply {
         if self.layout.get().is_none() {
             self.offer(Arc::unwrap_or_clone(state.state));
             return Err(Refusal::NotServing);
@@ -287,7 +287,7 @@ impl Epochs {
     }
 
     /// Adopts the result of a delta that a peer sends.
-    pub async fn answer_learn_delta(self: &Arc<Self>, delta: &StateDelta) -> Reply {
+    pub(crate) async fn answer_learn_delta(self: &Arc<Self>, delta: &StateDelta) -> Reply {
         let standing = self.layout.get().map(|layout| layout.stamp.standing_of(&delta.result));
         if matches!(standing, Some(Standing::Same | Standing::Behind)) {
             return Ok(Answer::Learnt);
@@ -297,7 +297,11 @@ impl Epochs {
 
     /// Handles a later state from an unknown node, which may be a new member. The sender is not trusted, so this
     /// fetches the state from the known nodes instead.
-    pub async fn ask_members(self: &Arc<Self>, announced: &StateStamp, deadline: Instant) -> Reply {
+    pub(crate) async fn ask_members(
+        self: &Arc<Self>,
+        announced: &StateStamp,
+        deadline: Instant,
+    ) -> Reply {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         for peer in layout.others().filter(|peer| peer.is_up()) {
             Arc::clone(self).learn_from(peer.address(), deadline).await;
@@ -313,7 +317,7 @@ impl Epochs {
     }
 
     /// Fetches the state from a peer whose gossip announces a later one.
-    pub fn fetch_if_later(self: &Arc<Self>, stamp: &StateStamp, address: &str) {
+    pub(crate) fn fetch_if_later(self: &Arc<Self>, stamp: &StateStamp, address: &str) {
         let Some(layout) = self.layout.get() else { return };
         match layout.stamp.standing_of(stamp) {
             Standing::Ahead => {}

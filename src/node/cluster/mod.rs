@@ -15,10 +15,10 @@ mod epochs;
 mod recovery;
 mod register;
 mod sites;
-pub mod startup;
+pub(crate) mod startup;
 mod topology;
 mod transitions;
-pub mod upgrades;
+pub(crate) mod upgrades;
 
 use std::sync::{Arc, Weak};
 
@@ -32,16 +32,16 @@ use crate::runtime::Runtime;
 use crate::transfer::Transfer;
 use starling_protocol::cluster::register::Acceptor;
 
-pub use self::candidates::Candidates;
-pub use self::confirm::Unconfirmed;
-pub use self::epochs::Epochs;
-pub use self::recovery::RECOVERING;
-pub use self::register::ProposeError;
-pub use self::transitions::Transitions;
-pub use self::upgrades::Upgrades;
+pub(crate) use self::candidates::Candidates;
+pub(crate) use self::confirm::Unconfirmed;
+pub(crate) use self::epochs::Epochs;
+pub(crate) use self::recovery::RECOVERING;
+pub(crate) use self::register::ProposeError;
+pub(crate) use self::transitions::Transitions;
+pub(crate) use self::upgrades::Upgrades;
 
 /// Decides the next state with the other voters.
-pub struct Register {
+pub(crate) struct Register {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -55,7 +55,7 @@ pub struct Register {
 }
 
 /// Lets the survivors go on after a majority was lost.
-pub struct ForcedRecovery {
+pub(crate) struct ForcedRecovery {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -64,7 +64,7 @@ pub struct ForcedRecovery {
 }
 
 /// Serves operators' requests about the layout.
-pub struct Topology {
+pub(crate) struct Topology {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -76,7 +76,7 @@ pub struct Topology {
     upgrades: Arc<Upgrades>,
 }
 
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub epochs: Arc<Epochs>,
     pub register: Arc<Register>,
     pub recovery: Arc<ForcedRecovery>,
@@ -87,7 +87,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(
+    pub(crate) fn new(
         parts: &CoreParts,
         greetings: &Arc<Greetings>,
         transfer: &Arc<Transfer>,

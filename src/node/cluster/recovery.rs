@@ -35,7 +35,7 @@ use starling_protocol::cluster::{
 use starling_types::NodeId;
 
 /// The reason for not serving during a recovery.
-pub const RECOVERING: &str = "a forced recovery is under way: waiting for all survivors to store it. If one of them is lost \
+pub(crate) const RECOVERING: &str = "a forced recovery is under way: waiting for all survivors to store it. If one of them is lost \
                            too, run `starling cluster recover` again, and name it as lost";
 
 /// The reason for not serving if the nodes that were declared lost are back.
@@ -93,7 +93,7 @@ pub enum RecoverError {
 
 /// The forced recoveries that a node knows of.
 #[derive(Debug)]
-pub struct Recoveries {
+pub(crate) struct Recoveries {
     /// A recovery that is stored here and that not all survivors have confirmed yet.
     pending: Option<Recovery>,
     /// The last recovery that all survivors have confirmed.
@@ -113,17 +113,17 @@ enum Seen {
 }
 
 impl Recoveries {
-    pub fn new(opened: &Opened) -> Self {
+    pub(crate) fn new(opened: &Opened) -> Self {
         Self { pending: opened.recovery.clone(), confirmed: opened.recovered }
     }
 
     /// Whether this state was stored in a recovery that not all survivors have confirmed yet.
-    pub fn is_pending(&self, stamp: &StateStamp) -> bool {
+    pub(crate) fn is_pending(&self, stamp: &StateStamp) -> bool {
         self.pending.as_ref().is_some_and(|recovery| recovery.state.stamp() == *stamp)
     }
 
     /// Whether a pending recovery takes precedence over a state: adopting that state would undo it.
-    pub fn overrule(&self, stamp: &StateStamp) -> bool {
+    pub(crate) fn overrule(&self, stamp: &StateStamp) -> bool {
         self.pending.as_ref().is_some_and(|recovery| stamp.recovery < recovery.state.recovery)
     }
 }
@@ -297,7 +297,7 @@ impl ForcedRecovery {
     }
 
     /// Handles a peer's request to store a recovery. Also reports success if the recovery is already stored.
-    pub async fn answer_recover(self: &Arc<Self>, recovery: Recovery) -> Reply {
+    pub(crate) async fn answer_recover(self: &Arc<Self>, recovery: Recovery) -> Reply {
         if self.layout.get().is_none() || *self.runtime.phase.borrow() == Phase::Stopping {
             return Err(Refusal::NotServing);
         }
@@ -346,7 +346,7 @@ impl ForcedRecovery {
 
     /// Waits until all survivors have stored the recovery, and adopts its state. False if the node stops or is removed
     /// meanwhile.
-    pub async fn complete_recovery(self: &Arc<Self>) -> bool {
+    pub(crate) async fn complete_recovery(self: &Arc<Self>) -> bool {
         let Some(state) = self.confirm_recovery().await else { return false };
         while !self.runtime.phase.borrow().is_over() {
             match self.epochs.adopt(StampedState::new(state.clone())).await {

@@ -55,12 +55,12 @@ pub enum ProposeError {
 
 impl Register {
     /// Votes. The vote is on disk before it is sent.
-    pub async fn answer_vote(self: &Arc<Self>, base: &StateStamp, ask: Ask) -> Reply {
+    pub(crate) async fn answer_vote(self: &Arc<Self>, base: &StateStamp, ask: Ask) -> Reply {
         self.vote(base, ask, None).await
     }
 
     /// Votes on the result of a delta.
-    pub async fn answer_accept_delta(
+    pub(crate) async fn answer_accept_delta(
         self: &Arc<Self>,
         base: &StateStamp,
         ballot: Ballot,
@@ -129,7 +129,7 @@ impl Register {
 
     /// Proposes the state that `derive` computes from the current one. If the voters decide another state first, this
     /// node adopts it and calls `derive` again.
-    pub async fn propose(
+    pub(crate) async fn propose(
         self: &Arc<Self>,
         derive: impl Fn(&ClusterState) -> Result<ClusterState, ChangeError> + Sync,
     ) -> Result<Arc<ClusterState>, ProposeError> {
@@ -289,7 +289,7 @@ impl Register {
     }
 
     /// The addresses of the other nodes in two states.
-    pub fn others(&self, before: &Layout, decided: &ClusterState) -> BTreeSet<PeerAddress> {
+    pub(crate) fn others(&self, before: &Layout, decided: &ClusterState) -> BTreeSet<PeerAddress> {
         let all = before.state.all_nodes().chain(decided.all_nodes());
         let others = all.filter(|node| node.id != self.runtime.opened.identity.node);
         others.filter_map(|node| self.peers.starts.address_of(node)).collect()

@@ -7,7 +7,7 @@ use starling_protocol::cluster::sites::{SiteAddress, Sites};
 use starling_types::{Bucket, ClusterId, SiteName};
 
 impl Topology {
-    pub async fn put_site(
+    pub(crate) async fn put_site(
         &self,
         name: &SiteName,
         cluster: ClusterId,
@@ -18,13 +18,13 @@ impl Topology {
             .await
     }
 
-    pub async fn remove_site(&self, name: &SiteName) -> Result<(), TopologyError> {
+    pub(crate) async fn remove_site(&self, name: &SiteName) -> Result<(), TopologyError> {
         self.layout.serving()?.state.features.sites().named(name)?;
         self.edit_sites(|sites| sites.remove(name)).await
     }
 
     /// Starts a full pull of all keys from one site, or from all sites if `only` is `None`.
-    pub async fn copy_again(&self, only: Option<&SiteName>) -> Result<(), TopologyError> {
+    pub(crate) async fn copy_again(&self, only: Option<&SiteName>) -> Result<(), TopologyError> {
         let layout = self.layout.serving()?;
         let sites = layout.state.features.sites();
         only.map(|name| sites.named(name)).transpose()?;
@@ -35,12 +35,12 @@ impl Topology {
     }
 
     /// Records that a bucket is about to send or receive its first record.
-    pub async fn note_exchange(&self, bucket: &Bucket) -> Result<(), TopologyError> {
+    pub(crate) async fn note_exchange(&self, bucket: &Bucket) -> Result<(), TopologyError> {
         self.edit_history(|history| history.unused.retain(|other| other != bucket)).await
     }
 
     /// Stops all sharing because of a rollback, unless the era `era` has ended. Another site has seen the era `seen`.
-    pub async fn halt_sharing(&self, era: u64, seen: u64) -> Result<(), TopologyError> {
+    pub(crate) async fn halt_sharing(&self, era: u64, seen: u64) -> Result<(), TopologyError> {
         self.edit_history(|history| {
             if history.era == era {
                 history.halt = history.halt.max(Some(seen));
@@ -50,7 +50,7 @@ impl Topology {
     }
 
     /// Ends a halt with an era above `seen`. Each pull then rejoins its site, and copies all keys.
-    pub async fn rejoin_sites(&self, seen: u64) -> Result<(), TopologyError> {
+    pub(crate) async fn rejoin_sites(&self, seen: u64) -> Result<(), TopologyError> {
         self.edit_history(|history| {
             history.begin_era(seen);
             history.halt = None;
@@ -60,7 +60,7 @@ impl Topology {
 
     /// Voids the notes of all pulls, because this node has lost records. If its disk may also have brought purged keys
     /// back, the pulls first rejoin their sites.
-    pub async fn report_loss(&self, may_revive: bool) -> Result<(), TopologyError> {
+    pub(crate) async fn report_loss(&self, may_revive: bool) -> Result<(), TopologyError> {
         self.register
             .edit(|features| {
                 if may_revive {

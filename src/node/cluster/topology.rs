@@ -27,7 +27,10 @@ const USED_NAMES_WITHIN: Duration = Duration::from_secs(5);
 
 impl Topology {
     /// Reports the data that a transition would move, without changing anything.
-    pub async fn plan(self: &Arc<Self>, request: ChangeRequest) -> Result<PlanView, TopologyError> {
+    pub(crate) async fn plan(
+        self: &Arc<Self>,
+        request: ChangeRequest,
+    ) -> Result<PlanView, TopologyError> {
         let layout = self.layout.coordinating()?;
         self.refuse_other_epoch(&layout, &request)?;
         let change = self.resolve(&layout, request).await?;
@@ -36,7 +39,7 @@ impl Topology {
     }
 
     /// Begins a transition.
-    pub async fn apply(
+    pub(crate) async fn apply(
         self: &Arc<Self>,
         request: ChangeRequest,
     ) -> Result<PlanView, TopologyError> {
@@ -52,7 +55,7 @@ impl Topology {
     }
 
     /// Aborts the running transition.
-    pub async fn abort(self: &Arc<Self>) -> Result<(), TopologyError> {
+    pub(crate) async fn abort(self: &Arc<Self>) -> Result<(), TopologyError> {
         let asked = self.layout.coordinating()?.state.transition_id();
         // Abort only the transition that runs now, not one that begins while the proposal is being decided.
         self.register.propose(|state| state.aborted_if(asked)).await?;
@@ -60,14 +63,17 @@ impl Topology {
     }
 
     /// Makes the survivors continue without the lost nodes.
-    pub async fn recover(self: &Arc<Self>, request: RecoverRequest) -> Result<(), TopologyError> {
+    pub(crate) async fn recover(
+        self: &Arc<Self>,
+        request: RecoverRequest,
+    ) -> Result<(), TopologyError> {
         let RecoverRequest { survivors, lost } = request;
         self.recovery.force_recovery(&survivors, &lost).await?;
         Ok(())
     }
 
     /// Raises the feature level now, which rules out a downgrade.
-    pub async fn finish_upgrade(self: &Arc<Self>) -> Result<u8, TopologyError> {
+    pub(crate) async fn finish_upgrade(self: &Arc<Self>) -> Result<u8, TopologyError> {
         self.layout.coordinating()?;
         let finished = self.upgrades.finish().await;
         finished.map_err(|obstacle| TopologyError::Unfinished(obstacle.to_string()))?;
@@ -75,7 +81,7 @@ impl Topology {
     }
 
     /// Changes the properties of the cluster.
-    pub async fn patch_cluster(&self, patch: ClusterPatch) -> Result<(), TopologyError> {
+    pub(crate) async fn patch_cluster(&self, patch: ClusterPatch) -> Result<(), TopologyError> {
         let Some(is_on) = patch.declared_only else { return Ok(()) };
         let layout = self.layout.serving()?;
         self.register
@@ -98,7 +104,7 @@ impl Topology {
     }
 
     /// Fetches the parts of [`Topology::cluster_view`] that only the first voters know all the time.
-    pub async fn refresh(&self, layout: &Arc<Layout>, within: Duration) {
+    pub(crate) async fn refresh(&self, layout: &Arc<Layout>, within: Duration) {
         tokio::join!(
             biased;
             self.transitions.refresh(layout, within),
@@ -108,13 +114,13 @@ impl Topology {
     }
 
     /// Whether a candidate runs on the data directory with which it was declared dead. It can't replace itself then.
-    pub fn must_rebuild(&self, state: &ClusterState, id: &NodeId) -> bool {
+    pub(crate) fn must_rebuild(&self, state: &ClusterState, id: &NodeId) -> bool {
         let candidates = self.candidates.all();
         candidates.get(id).is_some_and(|candidate| state.has_declared_dead(&candidate.joiner))
     }
 
     /// Notes that a complete backup has just ended.
-    pub async fn note_backup(&self) -> Result<(), TopologyError> {
+    pub(crate) async fn note_backup(&self) -> Result<(), TopologyError> {
         self.layout.serving()?;
         let now_ms = self.runtime.agreed_ms();
         self.register
@@ -126,7 +132,7 @@ impl Topology {
     }
 
     /// Has the cluster expect a history of these buckets too. With `None`, it no longer expects any.
-    pub async fn expect_histories(
+    pub(crate) async fn expect_histories(
         &self,
         buckets: Option<BTreeSet<Bucket>>,
     ) -> Result<(), TopologyError> {
@@ -160,7 +166,7 @@ impl Topology {
     }
 
     /// Turns a request into a `Change`, by looking up the data directory and address of each joining node.
-    pub async fn resolve(
+    pub(crate) async fn resolve(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         request: ChangeRequest,

@@ -44,7 +44,7 @@ const NODES_PER_CHECK: usize = 10;
 pub(super) type Reported = BTreeMap<NodeId, Option<Progress>>;
 
 /// Begins transitions, and follows their progress.
-pub struct Transitions {
+pub(crate) struct Transitions {
     pub(super) runtime: Arc<Runtime>,
     pub(super) layout: Arc<CurrentLayout>,
     pub(super) replica: Arc<Replica>,
@@ -161,14 +161,14 @@ impl TransitionRounds {
 }
 
 impl Transitions {
-    pub fn new(parts: &CoreParts, register: &Arc<Register>, exact: &Arc<Exact>) -> Self {
+    pub(crate) fn new(parts: &CoreParts, register: &Arc<Register>, exact: &Arc<Exact>) -> Self {
         let CoreParts { runtime, layout, replica, peers, .. } = parts.clone();
         let (register, exact) = (Arc::clone(register), Arc::clone(exact));
         Self { runtime, layout, replica, peers, register, exact, reported: Mutex::default() }
     }
 
     /// Drives transitions to completion, until the node stops.
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         let transitions = Arc::clone(self);
         self.runtime.run(TransitionRounds { transitions, undecided: 0, partly_released: 0 });
     }

@@ -53,7 +53,7 @@ enum ReportedSupport {
 
 /// Why the feature level can't rise yet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Obstacle {
+pub(crate) enum Obstacle {
     /// A running transition may add nodes that do not support the level.
     #[error("the end of the running transition")]
     Transition,
@@ -84,7 +84,7 @@ fn names(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
 }
 
-pub struct Upgrades {
+pub(crate) struct Upgrades {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -112,20 +112,20 @@ impl Recurring for UpgradeRounds {
 }
 
 impl Upgrades {
-    pub fn new(parts: &CoreParts, register: &Arc<Register>) -> Self {
+    pub(crate) fn new(parts: &CoreParts, register: &Arc<Register>) -> Self {
         let CoreParts { runtime, layout, disk, peers, .. } = parts.clone();
         let (register, reported) = (Arc::clone(register), Mutex::default());
         Self { runtime, layout, disk, peers, register, reported }
     }
 
     /// Watches for the time to raise the level, until the node stops.
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         self.runtime.run(UpgradeRounds(Arc::clone(self)));
     }
 
     /// Reports the feature level that this node supports. For `Promise`, first closes the data directory to releases
     /// below the requested level.
-    pub async fn answer(&self, ask: UpgradeAsk) -> Reply {
+    pub(crate) async fn answer(&self, ask: UpgradeAsk) -> Reply {
         if ask == UpgradeAsk::Tell {
             self.refuse_unproven()?;
         }
@@ -169,7 +169,7 @@ impl Upgrades {
     }
 
     /// The pending upgrade, as far as this node knows.
-    pub fn view(&self, layout: &Layout) -> Option<UpgradeView> {
+    pub(crate) fn view(&self, layout: &Layout) -> Option<UpgradeView> {
         if self.is_done(layout) {
             return None;
         }
@@ -195,7 +195,7 @@ impl Upgrades {
     ///
     /// # Errors
     /// Any obstacle except `Hold`.
-    pub async fn finish(self: &Arc<Self>) -> Result<(), Obstacle> {
+    pub(crate) async fn finish(self: &Arc<Self>) -> Result<(), Obstacle> {
         let present = || self.layout.get().expect("only a serving node takes requests");
         for _ in 0..FINISH_ATTEMPTS {
             let layout = present();

@@ -17,7 +17,7 @@ use starling_protocol::view::RecordView;
 use starling_types::{KeyPath, Level};
 
 /// The result of a quorum read.
-pub struct ChangedRecord {
+pub(crate) struct ChangedRecord {
     pub record: Record,
     /// The time for expiry checks, in ms since 1970.
     pub time_ms: u64,
@@ -28,7 +28,7 @@ pub struct ChangedRecord {
 impl Coordinator {
     /// Reads keys at quorum. Each key comes with the replicas that its read must include. The results are in the order
     /// of `keys`.
-    pub async fn read_changed(
+    pub(crate) async fn read_changed(
         &self,
         layout: &Layout,
         terms: &CallOptions,
@@ -39,7 +39,7 @@ impl Coordinator {
     }
 
     /// Like [`Self::read_changed`], with another kind of read repair.
-    pub async fn read_records(
+    pub(crate) async fn read_records(
         &self,
         layout: &Layout,
         terms: &CallOptions,
@@ -75,7 +75,7 @@ impl Coordinator {
     }
 
     /// Converts a changed record to the form that a reader sees.
-    pub async fn change_of(
+    pub(crate) async fn change_of(
         &self,
         layout: &Layout,
         path: KeyPath,

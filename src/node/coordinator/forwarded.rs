@@ -20,7 +20,7 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(70);
 const MAX_REMEMBERED: usize = 65_536;
 
 #[derive(Debug, Default)]
-pub struct Forwarded {
+pub(crate) struct Forwarded {
     recent: Mutex<Recent>,
 }
 
@@ -32,7 +32,7 @@ struct Recent {
 
 impl Forwarded {
     /// Remembers operations. True if all arrive for the first time, as far as is remembered.
-    pub fn are_first(&self, operations: impl IntoIterator<Item = OperationId>) -> bool {
+    pub(crate) fn are_first(&self, operations: impl IntoIterator<Item = OperationId>) -> bool {
         let (now, mut are_first) = (Instant::now(), true);
         let mut recent = self.recent.lock();
         for operation in operations {

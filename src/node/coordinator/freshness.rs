@@ -187,7 +187,7 @@ pub(super) struct SessionRetries(u8);
 
 impl SessionRetries {
     /// The pause before the next attempt. `None` if that attempt would have too little time, and end as a timeout.
-    pub fn next_pause(&mut self, deadline: Instant) -> Option<Duration> {
+    pub(super) fn next_pause(&mut self, deadline: Instant) -> Option<Duration> {
         let pause =
             FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(self.0.into())).min(LONGEST_PAUSE);
         self.0 = self.0.saturating_add(1);

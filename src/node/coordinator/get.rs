@@ -56,13 +56,13 @@ impl PlannedGet<'_> {
 
 impl Coordinator {
     /// Reads a key for a client.
-    pub async fn get(self: &Arc<Self>, get: &Get) -> Result<GetAnswer, OperationError> {
+    pub(crate) async fn get(self: &Arc<Self>, get: &Get) -> Result<GetAnswer, OperationError> {
         let _serving = self.runtime.clients.serve_timed();
         self.get_with(self.plan(get), Growing::default()).await
     }
 
     /// Reads keys for one client request. The results are in the order of `gets`.
-    pub async fn get_all<'a>(
+    pub(crate) async fn get_all<'a>(
         self: &Arc<Self>,
         gets: &'a [Get],
     ) -> Vec<Result<GetAnswer, OperationError>> {

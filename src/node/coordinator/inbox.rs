@@ -64,14 +64,14 @@ struct OpenBundle<B> {
 impl<B: Gathered> Inbox<B> {
     /// Whether a request goes through the inbox. A traced one does not, so that its trace has its calls. Nor does one
     /// that is unlikely to find others there.
-    pub fn takes(&self, runtime: &Runtime, scope: &Scope) -> bool {
+    pub(super) fn takes(&self, runtime: &Runtime, scope: &Scope) -> bool {
         let expects_others = self.0.was_shared.load(Ordering::Relaxed)
             || runtime.clients.are_several()
             || runtime.instruments.gathers_long();
         expects_others && !scope.is_traced()
     }
 
-    pub fn add(&self, runtime: &Runtime, mut bundle: B) {
+    pub(super) fn add(&self, runtime: &Runtime, mut bundle: B) {
         let (bytes, &mut CallOptions { at, deadline, .. }) = (bundle.bytes(), bundle.terms());
         let is_planted = runtime.instruments.has(PlantedBug::DeadlinesBundled);
         let mut all = self.0.bundles.lock();

@@ -3,11 +3,11 @@
 //! The state machines in `protocol/quorum` decide which requests go to which replicas. The drivers make the calls,
 //! enforce the deadlines, and hedge against slow replicas.
 
-pub mod census;
+pub(crate) mod census;
 mod changed;
 pub(crate) mod fetched;
 mod find;
-pub mod forwarded;
+pub(crate) mod forwarded;
 mod freshness;
 mod gathered_reads;
 mod get;
@@ -24,13 +24,13 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-pub use self::changed::ChangedRecord;
+pub(crate) use self::changed::ChangedRecord;
 use self::gathered_reads::ReadBundle;
 use self::inbox::Inbox;
-pub use self::list::KeyDigests;
-pub use self::pulled::{PulledMergeError, PurgeNumbers};
+pub(crate) use self::list::KeyDigests;
+pub(crate) use self::pulled::{PulledMergeError, PurgeNumbers};
 use self::write::{BusyKeys, KeyQueues, WriteBundle, WriteRound};
-pub use self::write::{WriteOutcome, WriteRoute};
+pub(crate) use self::write::{WriteOutcome, WriteRoute};
 use crate::disk::Disk;
 use crate::layout::latency::HedgeBudget;
 use crate::layout::{CurrentLayout, Peer, ReplicaSet};
@@ -97,7 +97,7 @@ impl Reports {
 }
 
 /// Reads and writes keys over their replicas.
-pub struct Coordinator {
+pub(crate) struct Coordinator {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -117,7 +117,7 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    pub fn new(parts: &CoreParts, links: &Arc<Links>) -> Self {
+    pub(crate) fn new(parts: &CoreParts, links: &Arc<Links>) -> Self {
         let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
         Self {
             hint_store: HintStore::new(&replica),

@@ -19,10 +19,10 @@ use starling_protocol::quorum::{Places, Quorum, ReplicaIndex};
 use starling_types::{KeyPath, Level, PurgeNumber, VnodeId};
 
 /// The purge numbers that vnodes had reached before a fetch.
-pub type PurgeNumbers = BTreeMap<VnodeId, PurgeNumber>;
+pub(crate) type PurgeNumbers = BTreeMap<VnodeId, PurgeNumber>;
 
 #[derive(Debug, thiserror::Error)]
-pub enum PulledMergeError {
+pub(crate) enum PulledMergeError {
     /// These keys have to be fetched again. All others are merged.
     #[error("purges at this site keep overtaking the pull")]
     Overtaken(Vec<KeyPath>),
@@ -80,7 +80,7 @@ impl KeyQuorum {
 
 impl Coordinator {
     /// The keys for which no write quorum confirms a record with the given digest.
-    pub async fn lacking(
+    pub(crate) async fn lacking(
         &self,
         layout: &Layout,
         terms: &CallOptions,
@@ -115,7 +115,7 @@ impl Coordinator {
 
     /// Updates `numbers` with the latest purge that this node knows of for each key's vnode. This works for remote
     /// vnodes too, because a purge announces its number to every node.
-    pub fn note_purge_numbers(
+    pub(crate) fn note_purge_numbers(
         &self,
         layout: &Layout,
         paths: &[KeyPath],
@@ -128,7 +128,7 @@ impl Coordinator {
 
     /// Writes pulled records at a level. `numbers` has each vnode's purge number from before the fetch, and is updated
     /// if a replica reports a newer purge.
-    pub async fn merge_pulled(
+    pub(crate) async fn merge_pulled(
         &self,
         layout: &Layout,
         terms: &CallOptions,

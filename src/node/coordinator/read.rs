@@ -224,12 +224,12 @@ fn has_only_reserve(set: &ReplicaSet, replica: ReplicaIndex) -> bool {
 
 impl<'a> ReadPlan<'a> {
     /// Whether the read begins with a message to another node.
-    pub fn asks_peers(&self) -> bool {
+    pub(super) fn asks_peers(&self) -> bool {
         self.core.groups.iter().any(|quorum| quorum.required > 1)
             || self.core.candidates.first() != self.set.local.as_ref()
     }
 
-    pub fn of<D: Fetched>(
+    pub(super) fn of<D: Fetched>(
         self,
         subject: &'a D::Subject,
         client: Option<ReadClient<D>>,
@@ -262,7 +262,7 @@ impl<'a> ReadPlan<'a> {
 
 impl<D: Fetched> Reading<'_, D> {
     /// Makes the read fail with [`OperationError::SessionAhead`] unless its result covers a demand.
-    pub fn demand(&mut self, demand: Option<Demand>) {
+    pub(super) fn demand(&mut self, demand: Option<Demand>) {
         if let Some(Demand { dots, may_be_purged }) = demand {
             self.core.demand(dots);
             self.may_be_purged = may_be_purged;
@@ -282,7 +282,7 @@ impl<D: Fetched> Reading<'_, D> {
     }
 
     /// Takes the outcome. Call this once, after [`Coordinator::read`].
-    pub fn take_outcome(&mut self) -> Result<Found<D>, OperationError> {
+    pub(super) fn take_outcome(&mut self) -> Result<Found<D>, OperationError> {
         self.outcome.take().expect("the driver gives each reading an outcome")
     }
 }

@@ -83,7 +83,7 @@ pub(super) struct Written {
 }
 
 impl Written {
-    pub fn by(batch: &Batch) -> Self {
+    pub(super) fn by(batch: &Batch) -> Self {
         let (mut keys, mut has_ranges) = (Vec::with_capacity(batch.changes().len()), false);
         for change in batch.changes() {
             match change {
@@ -99,18 +99,18 @@ impl Written {
     }
 
     /// A write of any keys.
-    pub fn anything() -> Self {
+    pub(super) fn anything() -> Self {
         Self { keys: Arc::new([]), has_ranges: true }
     }
 
-    pub fn is_nothing(&self) -> bool {
+    pub(super) fn is_nothing(&self) -> bool {
         self.keys.is_empty() && !self.has_ranges
     }
 }
 
 impl DeletedRuns {
     /// Call this before a batch is queued.
-    pub fn begin(&self, written: &Written) {
+    pub(super) fn begin(&self, written: &Written) {
         let mut state = self.0.lock();
         if !state.runs.is_empty() {
             written.keys.iter().for_each(|key| state.forget_run_with(key));
@@ -125,7 +125,7 @@ impl DeletedRuns {
     }
 
     /// Call this once a batch is visible, or has definitely failed.
-    pub fn end(&self, written: Written) {
+    pub(super) fn end(&self, written: Written) {
         let mut state = self.0.lock();
         if let Some(at) = state.under_way.iter().position(|keys| Arc::ptr_eq(keys, &written.keys)) {
             state.under_way.remove(at);
@@ -146,12 +146,12 @@ impl DeletedRuns {
     }
 
     /// Call this before reading records that may be cached.
-    pub fn moment(&self) -> Moment {
+    pub(super) fn moment(&self) -> Moment {
         Moment(self.0.lock().count)
     }
 
     /// Caches a run whose records were read after `since`, unless a write may have changed them.
-    pub fn remember(&self, run: Run, since: Moment) {
+    pub(super) fn remember(&self, run: Run, since: Moment) {
         let mut state = self.0.lock();
         if !state.is_unchanged(&run, since) {
             return;
@@ -168,7 +168,7 @@ impl DeletedRuns {
     }
 
     /// The cached run with which a scan of `range` in `order` begins, if the run lies wholly within the range.
-    pub fn first_in(&self, range: &KeyRange, order: Order, now_ms: u64) -> Option<Run> {
+    pub(super) fn first_in(&self, range: &KeyRange, order: Order, now_ms: u64) -> Option<Run> {
         let state = self.0.lock();
         let run = match order {
             Order::Ascending => state.first_behind(&range.start),

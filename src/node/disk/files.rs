@@ -8,18 +8,19 @@ use crate::runtime::opened::Identity;
 use starling_storage::{FileCondition, FileNotice};
 use starling_types::NodeId;
 
-pub const MISSING_FILE: &str = "missing-file";
-pub const FORBIDDEN_FILE: &str = "forbidden-file";
-pub const KEPT_STORE: &str = "kept-store";
+pub(crate) const MISSING_FILE: &str = "missing-file";
+pub(crate) const FORBIDDEN_FILE: &str = "forbidden-file";
+pub(crate) const KEPT_STORE: &str = "kept-store";
 const FILE_SET_ASIDE: &str = "file-set-aside";
 
 /// The kinds of alarm that are shown exactly as long as their cause lasts. They can't be acknowledged.
-pub const STANDING_ALARMS: [&str; 4] = [MISSING_FILE, FORBIDDEN_FILE, KEPT_STORE, FILE_SET_ASIDE];
+pub(crate) const STANDING_ALARMS: [&str; 4] =
+    [MISSING_FILE, FORBIDDEN_FILE, KEPT_STORE, FILE_SET_ASIDE];
 
 /// The kind of alarm for a file that the store no longer needs.
-pub const LOST_FILE: &str = "lost-file";
+pub(crate) const LOST_FILE: &str = "lost-file";
 
-pub const fn alarm_of(notice: &FileNotice) -> &'static str {
+pub(crate) const fn alarm_of(notice: &FileNotice) -> &'static str {
     match notice.condition {
         FileCondition::FolderMoved
         | FileCondition::LogUnsaved

@@ -34,7 +34,7 @@ impl Recurring for GarbageCount {
 
 impl Disk {
     /// Gives the store its last count, and stores later ones until the node stops.
-    pub async fn keep_garbage_count(self: &Arc<Self>) {
+    pub(crate) async fn keep_garbage_count(self: &Arc<Self>) {
         // A lost count only delays a compaction.
         let stored = self.directory().read(&MetaKey::Garbage).await.unwrap_or_default();
         let bytes = stored.unwrap_or_default();
@@ -43,7 +43,7 @@ impl Disk {
         self.runtime.run(GarbageCount(Arc::clone(self)));
     }
 
-    pub async fn store_garbage_count(&self) -> Result<(), CommitError> {
+    pub(crate) async fn store_garbage_count(&self) -> Result<(), CommitError> {
         let bytes = self.store.garbage_bytes();
         let change_bytes = bytes.abs_diff(self.stored_garbage_bytes.load(Ordering::Relaxed));
         if change_bytes >= LEAST_CHANGE_BYTES && self.has_reserve() {

@@ -2,19 +2,19 @@
 //! store runs into a full disk (correctness, section 8). While the disk fails or hangs, writes are rejected instead of
 //! waiting. Reads continue, and writes resume as soon as the disk recovers.
 
-pub mod alarms;
+pub(crate) mod alarms;
 mod copies;
 mod deleted_runs;
-pub mod directory;
-pub mod files;
+pub(crate) mod directory;
+pub(crate) mod files;
 mod garbage;
 mod legacy;
-pub mod prefetch;
-pub mod releases;
+pub(crate) mod prefetch;
+pub(crate) mod releases;
 mod renewal;
-pub mod skipping;
+pub(crate) mod skipping;
 mod starts;
-pub mod states;
+pub(crate) mod states;
 mod trend;
 
 use std::collections::BTreeSet;
@@ -62,7 +62,7 @@ enum Condition {
     Failing(String),
 }
 
-pub struct Disk {
+pub(crate) struct Disk {
     runtime: Arc<Runtime>,
     pub store: Arc<dyn Store>,
     condition: Mutex<Condition>,
@@ -76,7 +76,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    pub fn new(runtime: &Arc<Runtime>, store: Arc<dyn Store>) -> Self {
+    pub(crate) fn new(runtime: &Arc<Runtime>, store: Arc<dyn Store>) -> Self {
         let (runtime, condition) = (Arc::clone(runtime), Mutex::new(Condition::Fine));
         Self {
             runtime,
@@ -92,12 +92,12 @@ impl Disk {
     }
 
     /// The metadata of the data directory.
-    pub fn directory(&self) -> Directory<'_> {
+    pub(crate) fn directory(&self) -> Directory<'_> {
         Directory::new(&*self.store)
     }
 
     /// The reason to reject writes, if any.
-    pub fn refusal(&self) -> Option<Refusal> {
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
         match &*self.condition.lock() {
             Condition::Fine => None,
             Condition::Full | Condition::Exhausted => Some(Refusal::DiskFull),
@@ -106,7 +106,7 @@ impl Disk {
     }
 
     /// The writes that the free space allows. A failing disk is not full.
-    pub fn room(&self) -> DiskRoom {
+    pub(crate) fn room(&self) -> DiskRoom {
         match &*self.condition.lock() {
             Condition::Fine | Condition::Failing(_) => DiskRoom::ForValues,
             Condition::Full => DiskRoom::ForDeletions,
@@ -115,12 +115,12 @@ impl Disk {
     }
 
     /// Whether the disk is full, will be soon, or would be if the node did not hurry to free space.
-    pub fn runs_full(&self) -> bool {
+    pub(crate) fn runs_full(&self) -> bool {
         self.trend.lock().runs_full(Instant::now())
     }
 
     /// Describes the disk's failure, if any. A full disk is not a failure.
-    pub fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         match &*self.condition.lock() {
             Condition::Failing(why) => Some(why.clone()),
             _ => None,
@@ -128,13 +128,13 @@ impl Disk {
     }
 
     /// Commits a batch, and reports a failure.
-    pub async fn commit(&self, batch: Batch, syncing: Syncing) -> Result<(), CommitError> {
+    pub(crate) async fn commit(&self, batch: Batch, syncing: Syncing) -> Result<(), CommitError> {
         self.queue(batch, syncing).await.inspect_err(|error| self.note_failed(error))
     }
 
     /// Queues a batch, like [`Store::commit`]. Every update of a record must use this, to keep the cache of deleted
     /// runs valid.
-    pub fn queue(
+    pub(crate) fn queue(
         &self,
         batch: Batch,
         syncing: Syncing,
@@ -147,7 +147,7 @@ impl Disk {
     }
 
     /// Like [`Store::add_prepared`], and reports a failure.
-    pub async fn add_prepared(&self, prepared: Prepared) -> Result<(), CommitError> {
+    pub(crate) async fn add_prepared(&self, prepared: Prepared) -> Result<(), CommitError> {
         let added = self.write(Written::anything(), || self.store.add_prepared(prepared));
         added.await.inspect_err(|error| self.note_failed(error))
     }
@@ -171,14 +171,14 @@ impl Disk {
     }
 
     /// Computes checkpoints in the deleted records at the start of a range of `Space::Records`.
-    pub async fn skip_deleted(&self, skipping: Skipping) -> Vec<Skipped> {
+    pub(crate) async fn skip_deleted(&self, skipping: Skipping) -> Vec<Skipped> {
         let read =
             |range, order, limit| self.store.walk(Space::Outlines, vec![range], order, limit);
         self.deleted_runs.skip(read, skipping).await
     }
 
     /// Reports a failed batch, and checks the disk.
-    pub fn note_failed(&self, error: &CommitError) {
+    pub(crate) fn note_failed(&self, error: &CommitError) {
         tracing::error!(%error, "a batch failed");
         self.runtime.metrics.alarm("failed-batch");
         self.failed_batches.fetch_add(1, Ordering::SeqCst);
@@ -186,12 +186,12 @@ impl Disk {
     }
 
     /// How many batches have failed since the start.
-    pub fn failed_batches(&self) -> u64 {
+    pub(crate) fn failed_batches(&self) -> u64 {
         self.failed_batches.load(Ordering::SeqCst)
     }
 
     /// Fsyncs if a batch has failed, so that it is either visible or lost for good. Returns how many have failed before.
-    pub async fn settle_failures(&self) -> Result<u64, CommitError> {
+    pub(crate) async fn settle_failures(&self) -> Result<u64, CommitError> {
         let failures = self.failed_batches();
         if failures > self.settled_failures.load(Ordering::SeqCst) {
             self.commit(Batch::default(), Syncing::Always).await?;
@@ -201,7 +201,7 @@ impl Disk {
     }
 
     /// Checks the disk: regularly, and after a failed write.
-    pub fn check(&self) {
+    pub(crate) fn check(&self) {
         self.report_files();
         let now = self.condition_now();
         let before = std::mem::replace(&mut *self.condition.lock(), now.clone());
@@ -289,14 +289,14 @@ impl Recurring for Watch {
 
 impl Disk {
     /// Watches the disk until the node stops.
-    pub fn watch(self: &Arc<Self>) {
+    pub(crate) fn watch(self: &Arc<Self>) {
         self.runtime.run(Watch(Arc::clone(self)));
     }
 }
 
 impl Disk {
     /// Fails while this node does not serve, or its disk fails. A full disk is not an error here.
-    pub fn refuse_while_failing(&self) -> Result<(), Refusal> {
+    pub(crate) fn refuse_while_failing(&self) -> Result<(), Refusal> {
         let is_serving = matches!(*self.runtime.phase.borrow(), Phase::Serving);
         match self.refusal() {
             None | Some(Refusal::DiskFull) if is_serving => Ok(()),
@@ -306,35 +306,35 @@ impl Disk {
     }
 
     /// Whether this node accepts all changes now.
-    pub fn takes_writes(&self) -> bool {
+    pub(crate) fn takes_writes(&self) -> bool {
         matches!(*self.runtime.phase.borrow(), Phase::Serving) && self.refusal().is_none()
     }
 
     /// Whether the disk accepts deletions and the node's own small notes. Counts no refused write.
-    pub fn has_reserve(&self) -> bool {
+    pub(crate) fn has_reserve(&self) -> bool {
         matches!(*self.condition.lock(), Condition::Fine | Condition::Full)
     }
 
     /// Whether the store works, and an eighth of the floor is free.
-    pub fn has_last_bytes(&self) -> bool {
+    pub(crate) fn has_last_bytes(&self) -> bool {
         let least = self.runtime.settings.storage.min_free_bytes / 8;
         matches!(self.store.health(), Health::Sound)
             && self.store.free_bytes().is_ok_and(|free| free > least)
     }
 
     /// Like [`Self::refuse_deletions`], for rounds that run without any client's write. Counts no refused write.
-    pub fn refuse_upkeep(&self) -> Result<(), Refusal> {
+    pub(crate) fn refuse_upkeep(&self) -> Result<(), Refusal> {
         self.refuse_while_failing()?;
         self.has_reserve().then_some(()).ok_or(Refusal::DiskFull)
     }
 
     /// Fails unless this node accepts deletions now. A full disk accepts them while the reserve lasts.
-    pub fn refuse_deletions(&self) -> Result<(), Refusal> {
+    pub(crate) fn refuse_deletions(&self) -> Result<(), Refusal> {
         if self.has_reserve() { self.refuse_while_failing() } else { self.refuse_writes() }
     }
 
     /// Fails unless this node accepts writes now.
-    pub fn refuse_writes(&self) -> Result<(), Refusal> {
+    pub(crate) fn refuse_writes(&self) -> Result<(), Refusal> {
         if !matches!(*self.runtime.phase.borrow(), Phase::Serving) {
             return Err(Refusal::NotServing);
         }

@@ -35,7 +35,7 @@ const MAX_RUNS: usize = 1_024;
 
 /// The parameters of a skip.
 #[derive(Clone, Debug)]
-pub struct Skipping {
+pub(crate) struct Skipping {
     /// A range of `Space::Records`, within one bucket of one vnode.
     pub range: KeyRange,
     pub order: Order,
@@ -45,7 +45,7 @@ pub struct Skipping {
 }
 
 /// A checkpoint: a key of `Space::Records` up to which all records are deleted, and the sum of their hashes.
-pub type Skipped = (Bytes, u64);
+pub(crate) type Skipped = (Bytes, u64);
 
 /// The run that is being read.
 #[derive(Debug, Default)]
@@ -89,7 +89,7 @@ impl DeletedRuns {
     /// first live record, unless there are too many records for one response.
     ///
     /// `read_page` reads from `Space::Outlines`.
-    pub async fn skip<'a>(
+    pub(super) async fn skip<'a>(
         &self,
         read_page: impl Fn(KeyRange, Order, ScanLimit) -> BoxFuture<'a, Result<Page, ReadError>>,
         skipping: Skipping,

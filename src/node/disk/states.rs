@@ -29,7 +29,7 @@ const REGISTER_FORMAT: u8 = 2;
 
 /// This process's knowledge of the stored cluster state. The default knows nothing.
 #[derive(Debug, Default)]
-pub struct KeptState {
+pub(crate) struct KeptState {
     pub stamp: Option<StateStamp>,
     /// The last whole state that was written, and its size.
     whole: Option<(StampedState, usize)>,

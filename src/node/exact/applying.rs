@@ -53,7 +53,11 @@ pub(super) struct AppliedRound {
 
 impl ApplyRound {
     /// Applies the entries and stores the new state. `None` if the state is damaged.
-    pub async fn run(mut self, head: StateHead, entries: Vec<LogEntry>) -> Option<AppliedRound> {
+    pub(super) async fn run(
+        mut self,
+        head: StateHead,
+        entries: Vec<LogEntry>,
+    ) -> Option<AppliedRound> {
         let clock = head.era.as_ref().map(|era| era.clock);
         let mut machine = StateMachine::new(self.keys.group, head);
         let commands = entries.iter().map(|entry| self.command_of(entry));

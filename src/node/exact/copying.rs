@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const MOST_PATIENCE: Duration = Duration::from_secs(600);
 
 /// The name under which operators see a long copy.
-pub const COPY_TASK: &str = "exact-copy";
+pub(crate) const COPY_TASK: &str = "exact-copy";
 
 /// About how many bytes the rows of a key have, beside its name and its value.
 const BYTES_BESIDE_A_VALUE: u64 = 150;
@@ -82,7 +82,7 @@ struct CopiedPage {
 
 impl CopySources {
     /// Forgets the receivers that have made no progress lately.
-    pub fn forget_idle(&mut self) {
+    pub(super) fn forget_idle(&mut self) {
         self.0.retain(|_, source| {
             let took = source.progressed - source.begun;
             source.progressed.elapsed() < (PATIENCE + took).min(MOST_PATIENCE)
@@ -90,7 +90,7 @@ impl CopySources {
     }
 
     /// The index after which the log is still needed. `matched` returns a member's match index.
-    pub fn needed_after(&mut self, matched: impl Fn(MemberId) -> u64) -> u64 {
+    pub(super) fn needed_after(&mut self, matched: impl Fn(MemberId) -> u64) -> u64 {
         for (id, source) in self.0.iter_mut().filter(|(id, source)| matched(**id) > source.index) {
             *source = CopySource::new(None, matched(*id));
         }

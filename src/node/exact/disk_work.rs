@@ -30,7 +30,7 @@ pub(super) const fn time_for(bytes: usize) -> Duration {
 pub(super) struct DiskProgress(Arc<Mutex<Instant>>);
 
 impl DiskProgress {
-    pub fn note(&self) {
+    pub(super) fn note(&self) {
         *self.0.lock() = Instant::now();
     }
 }
@@ -45,7 +45,7 @@ pub(super) struct DiskWork<T> {
 }
 
 impl<T> DiskWork<T> {
-    pub fn begin<F: Future<Output = T> + Send + 'static>(
+    pub(super) fn begin<F: Future<Output = T> + Send + 'static>(
         work: impl FnOnce(DiskProgress) -> F,
     ) -> Option<Self> {
         let progress = DiskProgress(Arc::new(Mutex::new(Instant::now())));
@@ -53,13 +53,13 @@ impl<T> DiskWork<T> {
     }
 
     /// Whether it has made no progress for too long.
-    pub fn is_stuck(&mut self, exact: &Exact) -> bool {
+    pub(super) fn is_stuck(&mut self, exact: &Exact) -> bool {
         self.queued_bytes = self.queued_bytes.max(exact.writing_bytes.load(Ordering::Relaxed));
         self.progress.0.lock().elapsed() >= STUCK_AFTER + time_for(self.queued_bytes)
     }
 
     /// Resolves when the work is done; never if there is none.
-    pub async fn finish(slot: &mut Option<Self>) -> T {
+    pub(super) async fn finish(slot: &mut Option<Self>) -> T {
         let Some(under_way) = slot else { return pending().await };
         let done = under_way.work.as_mut().await;
         *slot = None;

@@ -107,7 +107,7 @@ impl Drop for MemberDriver {
 }
 
 impl MemberDriver {
-    pub fn new(
+    pub(super) fn new(
         exact: &Arc<Exact>,
         running: &Arc<RunningMember>,
         seat: Seat,
@@ -140,7 +140,7 @@ impl MemberDriver {
         driver
     }
 
-    pub async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<MemberEvent>) {
+    pub(super) async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<MemberEvent>) {
         let phase = self.exact.runtime.phase();
         let mut stopping = std::pin::pin!(phase.wait_for(|phase| phase.is_over()));
         let mut ticking = std::pin::pin!(sleep_until(Instant::now() + TICK));

@@ -41,7 +41,7 @@ pub(super) struct IndexRounds {
 }
 
 impl IndexRounds {
-    pub fn new(exact: &Arc<Exact>) -> Self {
+    pub(super) fn new(exact: &Arc<Exact>) -> Self {
         let exact = Arc::clone(exact);
         Self { exact, seen: None, all_at: Instant::now(), unfinished: BTreeSet::new() }
     }
@@ -98,7 +98,7 @@ impl Recurring for IndexRounds {
 
 impl Exact {
     /// The indexes that this node's members have applied.
-    pub fn build_reports(&self, layout: &Layout) -> Vec<BuildReport> {
+    pub(crate) fn build_reports(&self, layout: &Layout) -> Vec<BuildReport> {
         let members =
             layout.state.features.exact_buckets().filter_map(|(it, _)| self.member(layout, it));
         let report = |member: Arc<RunningMember>| BuildReport {
@@ -109,7 +109,7 @@ impl Exact {
     }
 
     /// The indexes that this node's member has applied, if it leads the bucket's group.
-    pub fn builds_of_leader(&self, layout: &Layout, bucket: &Bucket) -> Option<BuildReport> {
+    pub(crate) fn builds_of_leader(&self, layout: &Layout, bucket: &Bucket) -> Option<BuildReport> {
         let member = self.member(layout, bucket)?;
         let leads = member.view.borrow().leader == Some(member.id);
         leads.then(|| BuildReport { bucket: bucket.clone(), indexes: member.builds.lock().clone() })

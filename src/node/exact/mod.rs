@@ -36,7 +36,7 @@ use std::sync::atomic::AtomicUsize;
 
 use parking_lot::Mutex;
 
-pub use self::copying::COPY_TASK;
+pub(crate) use self::copying::COPY_TASK;
 use self::routing::GroupRoute;
 use self::running::RunningMember;
 pub use self::stored::{ExactStoreError, StoredBucket};
@@ -55,7 +55,7 @@ use starling_protocol::quorum::majority;
 use starling_storage::ReadError;
 use starling_types::{Bucket, GroupId, Weight};
 
-pub struct Exact {
+pub(crate) struct Exact {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -81,7 +81,7 @@ pub struct Exact {
 
 impl Exact {
     /// Finds the groups in which this node has a seat. No member runs yet.
-    pub async fn open(parts: &CoreParts) -> Result<Self, ReadError> {
+    pub(crate) async fn open(parts: &CoreParts) -> Result<Self, ReadError> {
         let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
         Ok(Self {
             seated: Mutex::new(seats::groups_on(&*disk.store).await?),
@@ -106,7 +106,7 @@ impl Exact {
     }
 
     /// The id of this node's member of a bucket's group, if that runs and has a complete copy.
-    pub fn complete_member(&self, layout: &Layout, bucket: &Bucket) -> Option<MemberId> {
+    pub(crate) fn complete_member(&self, layout: &Layout, bucket: &Bucket) -> Option<MemberId> {
         let member = self.member(layout, bucket)?;
         let has_copy = member.view.borrow().copy.is_some();
         has_copy.then_some(member.id)
@@ -122,7 +122,7 @@ impl Exact {
 }
 
 /// The replicas of the partition that an exact bucket's name hashes to.
-pub fn holders(layout: &Layout, bucket: &Bucket) -> ReplicaSet {
+pub(crate) fn holders(layout: &Layout, bucket: &Bucket) -> ReplicaSet {
     layout.set_in(bucket, partition_of_exact(&layout.state, bucket))
 }
 
@@ -152,6 +152,6 @@ fn disk_of(peer: &Arc<Peer>) -> DiskTag {
 }
 
 /// The node with this data directory, unless it was declared dead.
-pub fn peer_with(layout: &Layout, disk: DiskTag) -> Option<&Arc<Peer>> {
+pub(crate) fn peer_with(layout: &Layout, disk: DiskTag) -> Option<&Arc<Peer>> {
     layout.peers.iter().find(|peer| disk_of(peer) == disk)
 }

@@ -70,7 +70,7 @@ struct BucketCall<'a> {
 
 impl Exact {
     /// Whether a bucket is exact in the present cluster state.
-    pub fn has(&self, bucket: &Bucket) -> bool {
+    pub(crate) fn has(&self, bucket: &Bucket) -> bool {
         self.layout.get().is_some_and(|layout| layout.state.features.exact(bucket).is_some())
     }
 
@@ -112,7 +112,7 @@ impl Exact {
     }
 
     /// Reads a key.
-    pub async fn get(&self, get: &Get) -> Result<GetAnswer, OperationError> {
+    pub(crate) async fn get(&self, get: &Get) -> Result<GetAnswer, OperationError> {
         let mut call = self.begin(&get.path.bucket, &get.terms, true)?;
         let mut page =
             call.query(QueriedKeys::One(get.path.key.clone()), 1, get.with_bodies).await?;
@@ -133,7 +133,7 @@ impl Exact {
     }
 
     /// Writes or deletes a key.
-    pub async fn write(&self, write: Write) -> Result<WriteAnswer, OperationError> {
+    pub(crate) async fn write(&self, write: Write) -> Result<WriteAnswer, OperationError> {
         let answer = self.atomic(Atomic::of(AtomicOperation::Write, write)).await?;
         match answer.results.into_iter().next() {
             Some(AtomicResult::Wrote(wrote)) => Ok(wrote),
@@ -143,7 +143,7 @@ impl Exact {
     }
 
     /// Applies operations atomically.
-    pub async fn atomic(&self, atomic: Atomic) -> Result<AtomicAnswer, OperationError> {
+    pub(crate) async fn atomic(&self, atomic: Atomic) -> Result<AtomicAnswer, OperationError> {
         let Atomic { bucket, operations, intent, account, terms } = atomic;
         let mut call = self.begin(&bucket, &terms, false)?;
         let intent = intent.or_else(|| intent_of_one(&operations));
@@ -176,7 +176,7 @@ impl Exact {
     }
 
     /// Counts the live keys, after all writes that began earlier. In a closed bucket the count is final.
-    pub async fn count_keys(
+    pub(crate) async fn count_keys(
         &self,
         bucket: &Bucket,
         terms: &RequestOptions,
@@ -185,7 +185,7 @@ impl Exact {
     }
 
     /// A page of a bucket's keys, in key order, from one snapshot.
-    pub async fn list(&self, list: List) -> Result<ListAnswer, ListError> {
+    pub(crate) async fn list(&self, list: List) -> Result<ListAnswer, ListError> {
         let (selection, now_ms) = (&list.selection, self.runtime.agreed_ms());
         let mut call = self.begin(&selection.bucket, &list.terms, true)?;
         let layout = Arc::clone(&call.layout);
@@ -250,7 +250,11 @@ impl Exact {
     }
 
     /// The keys in a list's bucket and prefix that have changed after a revision, including deleted keys.
-    pub async fn changes(&self, list: &List, after: u64) -> Result<ExactChanges, OperationError> {
+    pub(crate) async fn changes(
+        &self,
+        list: &List,
+        after: u64,
+    ) -> Result<ExactChanges, OperationError> {
         let mut call = self.begin(&list.selection.bucket, &list.terms, false)?;
         let keys = QueriedKeys::Changed(after, Bytes::clone(&list.selection.prefix));
         let ExactPage { keys, has_more, read_to, revision, complete_after, .. } =
@@ -264,7 +268,12 @@ impl Exact {
     }
 
     /// Waits until some member has applied a later revision than this one. False if none has by the deadline.
-    pub async fn wait_for_change(&self, bucket: &Bucket, revision: u64, deadline: Instant) -> bool {
+    pub(crate) async fn wait_for_change(
+        &self,
+        bucket: &Bucket,
+        revision: u64,
+        deadline: Instant,
+    ) -> bool {
         let waiting = async {
             while let Some(layout) = self.layout.serving().ok().filter(|_| self.has(bucket)) {
                 let set = holders(&layout, bucket);
@@ -296,7 +305,7 @@ impl Exact {
     }
 
     /// Describes the members of a bucket's group for operators; `None` if no member responds.
-    pub async fn group_view(&self, bucket: &Bucket) -> Option<GroupView> {
+    pub(crate) async fn group_view(&self, bucket: &Bucket) -> Option<GroupView> {
         let layout = self.layout.serving().ok()?;
         let survey = self.survey(&layout, bucket).await?;
         let head = survey.latest_head()?;
@@ -333,7 +342,7 @@ impl Exact {
     }
 
     /// Reports a key's state on each replica of an exact bucket.
-    pub async fn explain(
+    pub(crate) async fn explain(
         &self,
         path: &KeyPath,
         deadline: Instant,

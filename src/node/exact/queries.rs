@@ -21,12 +21,12 @@ const MAX_LOOKED_AT: usize = 65_536;
 
 impl StateCopy<'_> {
     /// The declarations of the indexes, and their progress.
-    pub async fn indexes(self) -> Result<GroupIndexes, ExactStoreError> {
+    pub(super) async fn indexes(self) -> Result<GroupIndexes, ExactStoreError> {
         indexes_in(self.get(Space::Exact, self.keys.row(&RowName::Indexes)).await?)
     }
 
     /// The first keys in a range of an index with their values, from one snapshot.
-    pub async fn find(
+    pub(super) async fn find(
         self,
         range: &IndexRange,
         limit: usize,
@@ -57,7 +57,7 @@ impl StateCopy<'_> {
 
     /// Counts the first keys in a range of an index, from one snapshot. The page names those whose values have
     /// expired, and ends early if they are many. The count is right only if it names none.
-    pub async fn count(
+    pub(super) async fn count(
         self,
         range: &IndexRange,
         limit: usize,

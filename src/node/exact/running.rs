@@ -111,7 +111,7 @@ impl Drop for FirstCopy<'_> {
 
 impl RunningMember {
     /// Starts the task. It ends with the node at the latest. `has_copy` says that an unfinished copy is stored.
-    pub fn start(
+    pub(super) fn start(
         exact: &Arc<Exact>,
         bucket: &Bucket,
         group: GroupId,
@@ -143,13 +143,13 @@ impl RunningMember {
     }
 
     /// Sends an event to the task. If the task has ended, the event and its response channel are dropped.
-    pub fn notify(&self, event: MemberEvent) {
+    pub(super) fn notify(&self, event: MemberEvent) {
         drop(self.inbox.send(event));
     }
 
     /// Validates a read from a copy of the state. `None` if the read failed, or if the copy was replaced meanwhile: a
     /// replaced copy is deleted, and would wrongly read as empty. Ends the task if the copy is damaged.
-    pub fn checked<T>(&self, copy: u32, read: Result<T, ExactStoreError>) -> Option<T> {
+    pub(super) fn checked<T>(&self, copy: u32, read: Result<T, ExactStoreError>) -> Option<T> {
         (self.view.borrow().copy == Some(copy)).then_some(())?;
         if read.as_ref().is_err_and(|error| *error == ExactStoreError::Damaged) {
             self.notify(MemberEvent::End(MemberEnd::Damaged));
@@ -158,21 +158,21 @@ impl RunningMember {
     }
 
     /// Ends the task, and tells why it has ended.
-    pub async fn stop(&self) -> MemberEnd {
+    pub(super) async fn stop(&self) -> MemberEnd {
         self.notify(MemberEvent::End(MemberEnd::Stopped));
         self.view.wait_for(|view| view.end.is_some()).await;
         self.view.borrow().end.unwrap_or(MemberEnd::Stopped)
     }
 
     /// Appends a command to the log, and waits until it is applied.
-    pub async fn propose(&self, work: Work) -> ExactAnswer {
+    pub(super) async fn propose(&self, work: Work) -> ExactAnswer {
         let (proposer, response) = oneshot::channel();
         self.notify(MemberEvent::Propose(work, proposer));
         response.await.unwrap_or(ExactAnswer::Undecided)
     }
 
     /// Proposes a transaction, unless a duplicate is running: a slow leader must not append every retry.
-    pub async fn transact(&self, transaction: Transaction) -> ExactAnswer {
+    pub(super) async fn transact(&self, transaction: Transaction) -> ExactAnswer {
         let name = (transaction.request.session, transaction.request.number);
         let joined = match self.under_way.lock().entry(name) {
             Entry::Occupied(mut copies) => {
@@ -195,7 +195,7 @@ impl RunningMember {
     }
 
     /// This member's status for a survey of the group. Leaves out data from an earlier membership of this node.
-    pub fn report(&self) -> SeatReport {
+    pub(super) fn report(&self) -> SeatReport {
         let MemberView { copy, head, last, leader, differs, .. } = self.view.borrow().clone();
         let holding = if differs { Holding::Differing } else { Holding::Member };
         let held = copy.map(|_| HeldState { generation: self.generation, holding, last, head });

@@ -41,7 +41,7 @@ pub(super) struct Remnant {
 
 impl Seat {
     /// Adds this seat to a batch, and deletes all of the group's data that the seat does not refer to.
-    pub fn replace_all(&self, group: GroupId, batch: &mut Batch) {
+    pub(super) fn replace_all(&self, group: GroupId, batch: &mut Batch) {
         CopyKeys::delete_all(group, Some(self.remnant.map_or(self.copy, |it| it.copy)), batch);
         batch.put(Space::Meta, MetaKey::Seat(group), encode(self));
     }
@@ -63,7 +63,7 @@ impl Exact {
     ///
     /// `has_lost_data` means that the store's log was cut short. Such a store has lost only its last batches, so its
     /// data counts as an older copy, not as a damaged one.
-    pub async fn retire_after_loss(
+    pub(crate) async fn retire_after_loss(
         &self,
         is_behind: bool,
         has_lost_data: bool,
@@ -288,7 +288,7 @@ impl Exact {
     }
 
     /// The last revision that this node has applied of a bucket: 0 without a copy, and `None` if the bucket is not exact.
-    pub async fn last_revision(
+    pub(crate) async fn last_revision(
         self: &Arc<Self>,
         layout: &Layout,
         bucket: &Bucket,

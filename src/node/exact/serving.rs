@@ -28,7 +28,7 @@ pub(super) const MAX_EXPIRED: usize = 1_000;
 
 impl Exact {
     /// Responds to a node that works with the same cluster state.
-    pub async fn answer(
+    pub(crate) async fn answer(
         self: &Arc<Self>,
         ExactRequest { bucket, ask }: ExactRequest,
         terms: &CallOptions,

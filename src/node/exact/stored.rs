@@ -95,7 +95,7 @@ pub(super) struct StateCopy<'a> {
 }
 
 impl StateCopy<'_> {
-    pub async fn get<T: DeserializeOwned>(
+    pub(super) async fn get<T: DeserializeOwned>(
         self,
         space: Space,
         key: Bytes,
@@ -104,25 +104,28 @@ impl StateCopy<'_> {
     }
 
     /// The head of the state; `None` if there is no state.
-    pub async fn head(self) -> Result<Option<StateHead>, ExactStoreError> {
+    pub(super) async fn head(self) -> Result<Option<StateHead>, ExactStoreError> {
         let stored = self.store.get(Space::Exact, self.keys.head()).await?;
         stored.map(|stored| decode_head(&stored)).transpose()
     }
 
     /// Whether any row of the state is there.
-    pub async fn has_rows(self) -> Result<bool, ExactStoreError> {
+    pub(super) async fn has_rows(self) -> Result<bool, ExactStoreError> {
         let first = self.store.scan(Space::Exact, self.keys.all(), ScanLimit::ONE).await?;
         Ok(!first.entries.is_empty())
     }
 
     /// The first page of the entries with these indexes.
-    pub async fn entries(self, indexes: Range<u64>) -> Result<Vec<LogEntry>, ExactStoreError> {
+    pub(super) async fn entries(
+        self,
+        indexes: Range<u64>,
+    ) -> Result<Vec<LogEntry>, ExactStoreError> {
         let page = self.store.scan(Space::Log, self.keys.entries(indexes), PAGE).await?;
         page.entries.iter().map(|(_, stored)| decode(stored)).collect()
     }
 
     /// The log of a member, with its state.
-    pub async fn log(self) -> Result<MemberLog, ExactStoreError> {
+    pub(super) async fn log(self) -> Result<MemberLog, ExactStoreError> {
         let head: Option<LogHead> = self.get(Space::Log, self.keys.head()).await?;
         let mut log =
             MemberLog::new(head.unwrap_or_default(), self.head().await?.unwrap_or_default());
@@ -138,7 +141,7 @@ impl StateCopy<'_> {
     }
 
     /// The head of the state and the last entry of the log, as far as they can be read.
-    pub async fn outline(self) -> Result<(StateHead, LogPosition), ExactStoreError> {
+    pub(super) async fn outline(self) -> Result<(StateHead, LogPosition), ExactStoreError> {
         let head = or_default_if_damaged(self.head().await)?.unwrap_or_default();
         let all = vec![self.keys.entries(0..u64::MAX)];
         let last = self.store.walk(Space::Log, all, Order::Descending, ScanLimit::ONE).await?;
@@ -148,7 +151,7 @@ impl StateCopy<'_> {
     }
 
     /// Reads a key with its value. For a deleted key, returns the deletion if it is still stored.
-    pub async fn key(self, key: &Key) -> Result<KeyState, ExactStoreError> {
+    pub(super) async fn key(self, key: &Key) -> Result<KeyState, ExactStoreError> {
         let row = |name: RowName| self.get(Space::Exact, self.keys.row(&name));
         if let Some(StateRow::Value(head, value)) = row(RowName::Value(key.clone())).await? {
             return Ok(KeyState { head, value: Some(value) });
@@ -162,7 +165,10 @@ impl StateCopy<'_> {
     }
 
     /// Reads these keys from one snapshot; `None` if the values are too large together.
-    pub async fn each(self, keys: &[Key]) -> Result<Option<Vec<(Key, KeyState)>>, ExactStoreError> {
+    pub(super) async fn each(
+        self,
+        keys: &[Key],
+    ) -> Result<Option<Vec<(Key, KeyState)>>, ExactStoreError> {
         let snapshot = self.store.snapshot_without_records()?;
         let (mut found, mut bytes, mut memory) = (Vec::with_capacity(keys.len()), 0, 0);
         for (index, key) in keys.iter().enumerate() {
@@ -188,7 +194,7 @@ impl StateCopy<'_> {
         })
     }
 
-    pub async fn row_in(
+    pub(super) async fn row_in(
         self,
         snapshot: &dyn Snapshot,
         name: RowName,
@@ -198,7 +204,7 @@ impl StateCopy<'_> {
     }
 
     /// Prefetches the values or deletions of the next keys, in a loop that reads them one by one and is now at `index`.
-    pub async fn warm_ahead(self, index: usize, keys: &[Key]) {
+    pub(super) async fn warm_ahead(self, index: usize, keys: &[Key]) {
         let Some(next) = next_to_warm(index, keys) else { return };
         let value_row = |key: &Key| self.keys.row(&RowName::Value(key.clone()));
         self.store.warm(Space::Exact, next.iter().map(value_row).collect()).await;
@@ -211,7 +217,7 @@ impl StateCopy<'_> {
     }
 
     /// The first values of a range, from one snapshot, and whether there are more.
-    pub async fn values(
+    pub(super) async fn values(
         self,
         range: &KeyRange,
         order: Order,
@@ -231,7 +237,7 @@ impl StateCopy<'_> {
 
     /// The first keys with `prefix` that have changed after a revision, from one snapshot. So a page that reaches the
     /// end of the list shows no part of a later atomic batch.
-    pub async fn changed(
+    pub(super) async fn changed(
         self,
         after: u64,
         prefix: &[u8],
@@ -271,7 +277,7 @@ impl StateCopy<'_> {
     }
 
     /// The oldest rows that await timed cleanup, up to `each` of every kind: expiries, deletions and receipts.
-    pub async fn dated(self, each: usize) -> Result<Vec<Dated>, ExactStoreError> {
+    pub(super) async fn dated(self, each: usize) -> Result<Vec<Dated>, ExactStoreError> {
         let mut all = Vec::new();
         for range in self.keys.dated() {
             let page = self.store.scan(Space::Exact, range, ScanLimit { entries: each, ..PAGE });
@@ -289,7 +295,7 @@ impl StateCopy<'_> {
     ///
     /// Stops early after loading many bytes of values or index positions, because the state machine may not need the remaining
     /// rows.
-    pub async fn load(
+    pub(super) async fn load(
         self,
         machine: &mut StateMachine,
         names: &BTreeSet<RowName>,
@@ -315,7 +321,7 @@ impl StateCopy<'_> {
     }
 
     /// Applies the next page of the log, committed or not. False at the end of the log, or at a gap in a damaged one.
-    pub async fn replay(self, machine: &mut StateMachine) -> Result<bool, ExactStoreError> {
+    pub(super) async fn replay(self, machine: &mut StateMachine) -> Result<bool, ExactStoreError> {
         let before = machine.head.applied;
         for entry in or_default_if_damaged(self.entries(before.index + 1..u64::MAX).await)? {
             if entry.at.index != machine.head.applied.index + 1 {

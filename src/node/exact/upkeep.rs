@@ -128,7 +128,7 @@ impl Recurring for ExactRounds {
 
 impl Exact {
     /// Runs this node's members until it stops.
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         self.runtime.run(SeatRounds {
             exact: Arc::clone(self),
             seen: None,
@@ -140,7 +140,7 @@ impl Exact {
     }
 
     /// Asks all nodes for their seats in a bucket's group; `None` if the bucket is not exact.
-    pub async fn survey(&self, layout: &Layout, bucket: &Bucket) -> Option<GroupSurvey> {
+    pub(crate) async fn survey(&self, layout: &Layout, bucket: &Bucket) -> Option<GroupSurvey> {
         let group = layout.state.features.exact(bucket)?.clone();
         let wanted = wanted_members(layout, bucket);
         let member = self.member(layout, bucket).filter(|_| wanted.contains(self.own_disk()));
@@ -180,13 +180,13 @@ impl Exact {
     }
 
     /// The groups in which this node's membership is not settled, with the reason.
-    pub fn troubles(&self, layout: &Layout) -> Vec<(Bucket, ExactTrouble)> {
+    pub(crate) fn troubles(&self, layout: &Layout) -> Vec<(Bucket, ExactTrouble)> {
         let buckets = layout.state.features.exact_buckets().map(|(bucket, _)| bucket);
         buckets.filter_map(|it| Some((it.clone(), self.trouble(layout, it)?))).collect()
     }
 
     /// The reports of this node's running members.
-    pub fn member_reports(&self, layout: &Layout) -> Vec<MemberReport> {
+    pub(crate) fn member_reports(&self, layout: &Layout) -> Vec<MemberReport> {
         let report = |member: Arc<RunningMember>| {
             let offers = self.lost.lock().get(&member.group).cloned().unwrap_or_default();
             let view = member.view.borrow();
@@ -238,7 +238,7 @@ impl Exact {
     }
 
     /// Adds the exact buckets to this node's progress in a transition.
-    pub fn add_progress(&self, progress: &mut Progress) {
+    pub(crate) fn add_progress(&self, progress: &mut Progress) {
         let Some(layout) = self.layout.get() else { return };
         let (features, awaited) = (&layout.state.features, self.awaited_groups(&layout));
         for (bucket, trouble) in self.troubles(&layout) {

@@ -73,7 +73,7 @@ enum Found {
 }
 
 /// A request for the process with the directory `about`, from a node that has not recorded its start yet.
-pub fn question(about: DataIncarnation, request: Request, deadline: Instant) -> Outgoing {
+pub(crate) fn question(about: DataIncarnation, request: Request, deadline: Instant) -> Outgoing {
     let speaks_for = Some(NO_DIRECTORY);
     Outgoing { to: Some(about), speaks_for, ..Outgoing::control(request, deadline) }
 }
@@ -111,7 +111,7 @@ impl Greetings {
     /// # Errors
     /// [`StartError::Duplicate`] if such a process runs; no node has changed anything in that case.
     /// [`StartError::Write`] if the start can't be stored.
-    pub async fn claim_directory(&self) -> Result<(), StartError> {
+    pub(crate) async fn claim_directory(&self) -> Result<(), StartError> {
         let has_to_ask =
             !self.runtime.opened.is_new && !self.runtime.instruments.has(PlantedBug::CopyLetIn);
         let found = if has_to_ask { self.find_duplicate().await } else { None };
@@ -127,7 +127,7 @@ impl Greetings {
 
     /// Waits until this boot is recorded on disk or rejected. Peers must not learn of it earlier, or they could accept
     /// a duplicate process as the real node.
-    pub async fn wait_for_claim(&self, deadline: Instant) -> Result<(), Refusal> {
+    pub(crate) async fn wait_for_claim(&self, deadline: Instant) -> Result<(), Refusal> {
         let decided = self.claim.0.wait_for(|is| matches!(is, Standing::Kept | Standing::Lost));
         let is_decided = timeout_at(deadline, decided).await.is_ok();
         if is_decided && self.claim.is_kept() { Ok(()) } else { Err(Refusal::NotServing) }
@@ -217,7 +217,7 @@ impl Greetings {
     }
 
     /// Whether a request is a [`question`].
-    pub fn is_question(envelope: &Envelope) -> bool {
+    pub(crate) fn is_question(envelope: &Envelope) -> bool {
         envelope.incarnation == NO_DIRECTORY
             && match envelope.request {
                 Request::Hello(_) => true,
@@ -228,7 +228,7 @@ impl Greetings {
 
     /// Handles a probe: describes this process, or forwards the response from the directory's known address. Changes
     /// nothing.
-    pub async fn answer_question(&self, envelope: &Envelope, hello: &Hello) -> Reply {
+    pub(crate) async fn answer_question(&self, envelope: &Envelope, hello: &Hello) -> Reply {
         self.refuse_if_ended()?;
         let mut own = self.hello_answer(&envelope.from);
         match envelope.to {

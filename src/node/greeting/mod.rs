@@ -11,7 +11,7 @@
 //! the directory. In a majority, at least one node would know of any later start with the same actors.
 
 mod duplicate;
-pub mod own_past;
+pub(crate) mod own_past;
 mod rounds;
 mod too_many_behind;
 
@@ -24,11 +24,13 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::duplicate::Claim;
-pub use self::duplicate::question;
+pub(crate) use self::duplicate::question;
 use self::own_past::{OwnPast, address_proof};
 use crate::disk::Disk;
-pub use crate::greeting::rounds::Greeted;
-pub use crate::greeting::too_many_behind::{TOO_MANY_BEHIND, are_too_many_behind, voting_peers};
+pub(crate) use crate::greeting::rounds::Greeted;
+pub(crate) use crate::greeting::too_many_behind::{
+    TOO_MANY_BEHIND, are_too_many_behind, voting_peers,
+};
 use crate::layout::{CurrentLayout, Layout, Peer};
 use crate::parts::CoreParts;
 use crate::peers::Peers;
@@ -48,10 +50,10 @@ use starling_storage::CommitError;
 use starling_types::{ClusterId, DataIncarnation, NodeId};
 
 /// How long a peer has to answer a greeting.
-pub const GREET_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const GREET_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Announces this start to peers, and collects their knowledge of earlier starts.
-pub struct Greetings {
+pub(crate) struct Greetings {
     pub(super) runtime: Arc<Runtime>,
     pub(super) layout: Arc<CurrentLayout>,
     pub(super) disk: Arc<Disk>,
@@ -80,7 +82,7 @@ pub(super) enum GreetingEnd {
 }
 
 impl Greetings {
-    pub fn new(parts: &CoreParts) -> Self {
+    pub(crate) fn new(parts: &CoreParts) -> Self {
         let CoreParts { runtime, layout, disk, peers, .. } = parts.clone();
         Self {
             claim: Claim::new(),
@@ -96,14 +98,14 @@ impl Greetings {
     }
 
     /// Identifies this node.
-    pub fn answer_hello(&self, envelope: &Envelope) -> Reply {
+    pub(crate) fn answer_hello(&self, envelope: &Envelope) -> Reply {
         self.refuse_if_ended()?;
         Ok(Answer::Hello(Box::new(self.hello_answer(&envelope.from))))
     }
 
     /// Handles a greeting: stores the sender's start with an fsync, and responds with what this node knows of the
     /// sender's data directory.
-    pub async fn answer_greeting(&self, envelope: &Envelope, greeting: &Greeting) -> Reply {
+    pub(crate) async fn answer_greeting(&self, envelope: &Envelope, greeting: &Greeting) -> Reply {
         self.refuse_if_ended()?;
         let key = self.past.key_for(envelope.incarnation);
         let mut answer = GreetingAnswer {

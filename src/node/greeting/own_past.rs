@@ -30,7 +30,7 @@ enum StartEnd {
     Forgotten,
 }
 
-pub struct OwnPast {
+pub(crate) struct OwnPast {
     runtime: Arc<Runtime>,
     disk: Arc<Disk>,
     lineage: Mutex<Lineage>,
@@ -40,7 +40,7 @@ pub struct OwnPast {
 }
 
 impl OwnPast {
-    pub fn new(runtime: &Arc<Runtime>, disk: &Arc<Disk>) -> Self {
+    pub(crate) fn new(runtime: &Arc<Runtime>, disk: &Arc<Disk>) -> Self {
         Self {
             runtime: Arc::clone(runtime),
             disk: Arc::clone(disk),
@@ -51,12 +51,12 @@ impl OwnPast {
     }
 
     /// How far the directory has recovered, if it is behind.
-    pub fn behind(&self) -> Option<Behind> {
+    pub(crate) fn behind(&self) -> Option<Behind> {
         self.lineage.lock().behind
     }
 
     /// The report that this start sends to its peers.
-    pub fn report(&self) -> StartReport {
+    pub(crate) fn report(&self) -> StartReport {
         let Lineage { ends, restored, .. } = &self.runtime.opened.lineage;
         StartReport {
             ends: ends.clone(),
@@ -67,13 +67,16 @@ impl OwnPast {
     }
 
     /// The key that `peer` uses to verify this node's address proofs.
-    pub fn key_for(&self, peer: DataIncarnation) -> u128 {
+    pub(crate) fn key_for(&self, peer: DataIncarnation) -> u128 {
         let parts = [self.runtime.opened.lineage.secret, peer.get()].map(u128::to_le_bytes);
         keyed("starling key of a peer", parts.as_flattened())
     }
 
     /// Updates the directory's boot history (`Lineage`): on disk first, fsynced, then in memory.
-    pub async fn change(&self, change: impl FnOnce(&mut Lineage)) -> Result<(), CommitError> {
+    pub(crate) async fn change(
+        &self,
+        change: impl FnOnce(&mut Lineage),
+    ) -> Result<(), CommitError> {
         let _storing = self.storing.lock().await;
         let before = self.lineage.lock().clone();
         let mut lineage = before.clone();
@@ -87,7 +90,7 @@ impl OwnPast {
 
     /// Compares a peer's knowledge of this directory with the directory itself, and stops serving if they conflict.
     /// `is_established` means that peers have already accepted this process as the node.
-    pub async fn hear(&self, from: &NodeId, opinion: Opinion, is_established: bool) {
+    pub(crate) async fn hear(&self, from: &NodeId, opinion: Opinion, is_established: bool) {
         let (mine, known) = (self.runtime.opened.boot.this, opinion.mark);
         if known.start < mine || self.runtime.phase.borrow().is_over() {
             return;
@@ -123,20 +126,20 @@ impl OwnPast {
     }
 
     /// Makes the node restart, so that it removes the dropped buckets before it serves again.
-    pub fn end_for_drop(&self) {
+    pub(crate) fn end_for_drop(&self) {
         self.runtime.refuse(&StartError::LacksDrop.to_string());
         self.end.change(|end| end.replace(StartEnd::LacksDrop).is_none());
     }
 
     /// Whether this process has been found outdated or replaced, and may no longer act as the node.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.end.borrow().is_some()
     }
 
     /// Fails if the node has to restart or exit. Does not fail for a process that a copy has replaced: that process
     /// stays up without serving. If it exited, a supervisor would restart it, and it would take over again whenever the
     /// copy is unreachable.
-    pub fn check(&self) -> Result<(), StartError> {
+    pub(crate) fn check(&self) -> Result<(), StartError> {
         match &*self.end.borrow() {
             Some(StartEnd::Behind(node)) => Err(StartError::Behind { node: node.clone() }),
             Some(StartEnd::LacksDrop) => Err(StartError::LacksDrop),
@@ -146,13 +149,13 @@ impl OwnPast {
     }
 
     /// Like [`Self::check`], but first waits for a running write of the lineage.
-    pub async fn check_when_stored(&self) -> Result<(), StartError> {
+    pub(crate) async fn check_when_stored(&self) -> Result<(), StartError> {
         drop(self.storing.lock().await);
         self.check()
     }
 
     /// Resolves when the node has to restart or exit.
-    pub async fn must_end(&self) -> StartError {
+    pub(crate) async fn must_end(&self) -> StartError {
         self.end.wait_for(|end| end.as_ref().is_some_and(|end| *end != StartEnd::Replaced)).await;
         self.check().expect_err("a start that has to end stays so")
     }
@@ -167,7 +170,7 @@ fn replaced(peer: &NodeId, node: &NodeId) -> String {
 }
 
 /// Computes a node's response to `challenge`. It proves that the node knows `key`, and advertises `address`.
-pub fn address_proof(key: u128, challenge: u128, address: &PeerAddress) -> u128 {
+pub(crate) fn address_proof(key: u128, challenge: u128, address: &PeerAddress) -> u128 {
     let numbers = [key, challenge].map(u128::to_le_bytes);
     keyed(
         "starling proof of an address",

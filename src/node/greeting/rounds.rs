@@ -37,7 +37,7 @@ type GreetingTargets = BTreeMap<PeerAddress, Option<Arc<Peer>>>;
 
 /// The result of the greetings at a start.
 #[derive(Clone, Debug, Default)]
-pub struct Greeted {
+pub(crate) struct Greeted {
     /// Peers with a later cluster state.
     ahead: BTreeSet<PeerAddress>,
     /// The nodes of this cluster that answered, and whether each confirms the previous start as the last one.
@@ -47,7 +47,7 @@ pub struct Greeted {
 impl Greeted {
     /// Whether a majority of the peers confirms that this node has not run since the previous boot that its directory
     /// records.
-    pub fn is_confirmed(&self, others: usize) -> bool {
+    pub(crate) fn is_confirmed(&self, others: usize) -> bool {
         self.answers.values().filter(|confirms| **confirms).count() > others / 2
     }
 
@@ -57,7 +57,7 @@ impl Greeted {
     }
 
     /// The addresses of peers with a later cluster state.
-    pub fn ahead(&self) -> &BTreeSet<PeerAddress> {
+    pub(crate) fn ahead(&self) -> &BTreeSet<PeerAddress> {
         &self.ahead
     }
 }
@@ -65,7 +65,7 @@ impl Greeted {
 impl Greetings {
     /// Greets all other nodes. After a clean stop, keeps retrying the silent ones for up to 5 s, as long as their
     /// responses could still confirm that stop.
-    pub async fn greet_all(&self) -> Result<Greeted, StartError> {
+    pub(crate) async fn greet_all(&self) -> Result<Greeted, StartError> {
         let layout = self.layout.get().expect("the layout is set before greetings begin");
         let others = layout.others().count();
         let deadline = Instant::now() + CONFIRM_WITHIN;
@@ -99,7 +99,7 @@ impl Greetings {
     }
 
     /// Spawns the tasks that greet peers and store their disk positions.
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         self.runtime.run(GreetingRounds { greetings: Arc::clone(self), has_suspended: false });
         let awaits_majority = self.runtime.opened.last_accepted.is_some();
         self.runtime.run(PositionRounds { greetings: Arc::clone(self), awaits_majority });

@@ -35,7 +35,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The outcome of delivering a hint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Delivery {
+pub(super) enum Delivery {
     /// The target has the record. The hint is removed, unless it covers a newer write by now.
     Delivered,
     /// This node has no record left to deliver.
@@ -46,7 +46,7 @@ pub enum Delivery {
 
 impl Handoff {
     /// Delivers some hints, sorted by target and vnode; false if a delivery failed.
-    pub async fn deliver_piece(self: &Arc<Self>, entries: &[(Bytes, Bytes)]) -> bool {
+    pub(crate) async fn deliver_piece(self: &Arc<Self>, entries: &[(Bytes, Bytes)]) -> bool {
         let mut chunks: Vec<Vec<(KeptHint, Hint)>> = Vec::new();
         for (key, value) in entries {
             let Some(next) = self.parse_kept(key, value) else { continue };
@@ -112,7 +112,10 @@ impl Handoff {
     /// Delivers several hints in one message, if this node holds their records as a replica. Returns how many of the
     /// first hints were delivered. `None` means that the caller must retry with fewer hints: the target is not the only
     /// receiver, a record can't be read, or the delivery failed.
-    pub async fn deliver_together(self: &Arc<Self>, chunk: &[(KeptHint, Hint)]) -> Option<usize> {
+    pub(crate) async fn deliver_together(
+        self: &Arc<Self>,
+        chunk: &[(KeptHint, Hint)],
+    ) -> Option<usize> {
         let layout = self.layout.get().expect("the layout is set before handoff begins");
         let (first, _) = chunk.first()?;
         let vnode = first.place.vnode;

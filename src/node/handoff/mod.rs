@@ -44,7 +44,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
 
 /// Delivers hints to their targets.
-pub struct Handoff {
+pub(crate) struct Handoff {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -91,7 +91,7 @@ impl Recurring for HandoffRounds {
 }
 
 impl Handoff {
-    pub fn new(parts: &CoreParts) -> Self {
+    pub(crate) fn new(parts: &CoreParts) -> Self {
         let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
         let (hint_store, sent_bytes) = (HintStore::new(&replica), AtomicU64::default());
         Self {
@@ -108,7 +108,7 @@ impl Handoff {
     }
 
     /// Delivers hints as their targets come back, until the node stops.
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         self.runtime.run(HandoffRounds { handoff: Arc::clone(self), swept: None });
     }
 
@@ -154,7 +154,7 @@ impl Handoff {
 
     /// The targets of all hints. If the in-memory counter shows no hints for a node, checks the disk too, so that a
     /// wrong counter can't leave hints undelivered.
-    pub async fn targets(self: &Arc<Self>) -> Vec<Target> {
+    pub(crate) async fn targets(self: &Arc<Self>) -> Vec<Target> {
         let layout = self.layout.get().expect("the layout is set before handoff begins");
         let mut targets = self.replica.hints.targets();
         for target in layout.others().map(|peer| Some(peer.id.clone())).chain([None]) {

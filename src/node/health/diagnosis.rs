@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use starling_peer::messages::{Resource, Symptom};
 
 /// A shorter delay makes no node sick.
-pub const NOTICEABLE: Duration = Duration::from_millis(20);
+pub(super) const NOTICEABLE: Duration = Duration::from_millis(20);
 
 /// A node becomes sick at this multiple of the others' delay. It stays sick down to half of both limits.
 const SICK_FACTOR: u32 = 4;
@@ -39,14 +39,14 @@ const REPORTED_AFTER: Duration = Duration::from_secs(2);
 
 /// The longest delay of a resource within one tick.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct DelaySample {
+pub(super) struct DelaySample {
     pub measured: Duration,
     /// The part of `measured` that has another cause, such as this node's own work.
     pub excused: Duration,
 }
 
 #[derive(Debug, Default)]
-pub struct Diagnosis {
+pub(super) struct Diagnosis {
     /// By [`Resource`].
     series: [DelaySeries; Resource::ALL.len()],
     sickness: Option<Sickness>,
@@ -119,7 +119,7 @@ impl DelaySeries {
 
 impl Diagnosis {
     /// `None` if this node is healthy.
-    pub fn symptom(&self) -> Option<Symptom> {
+    pub(super) fn symptom(&self) -> Option<Symptom> {
         self.sickness.as_ref().map(|sickness| sickness.symptom)
     }
 
@@ -128,13 +128,13 @@ impl Diagnosis {
     }
 
     /// The symptom to show to operators.
-    pub fn lasting_symptom(&self) -> Option<Symptom> {
+    pub(super) fn lasting_symptom(&self) -> Option<Symptom> {
         let sickness = self.sickness.as_ref()?;
         (sickness.last_seen - sickness.since >= REPORTED_AFTER).then_some(sickness.symptom)
     }
 
     /// The longest recent delay.
-    pub fn worst(&self, resource: Resource) -> Duration {
+    pub(super) fn worst(&self, resource: Resource) -> Duration {
         let samples = &self.series[resource as usize].samples;
         samples.iter().map(|(_, it)| it.measured).max().unwrap_or_default()
     }
@@ -142,7 +142,7 @@ impl Diagnosis {
     /// The figure with which other nodes compare themselves. They judge by their best samples, and this is one of the
     /// worst, so that noise on all nodes makes none sick. A busy disk leaves out its short stalls that have ended.
     /// Otherwise they would hide a sick peer.
-    pub fn reported_delay(&self, resource: Resource) -> Duration {
+    pub(super) fn reported_delay(&self, resource: Resource) -> Duration {
         if resource == Resource::Processor {
             return self.worst(resource);
         }
@@ -155,13 +155,13 @@ impl Diagnosis {
     }
 
     /// Whether the latest sample would be a symptom if it lasted.
-    pub fn suspects(&self, resource: Resource) -> bool {
+    pub(super) fn suspects(&self, resource: Resource) -> bool {
         let series = &self.series[resource as usize];
         series.sustained(1) > series.limit()
     }
 
     /// Adds a sample. Returns this node's delay if the caller has to ask for the others', and call [`Self::compared`].
-    pub fn add(&mut self, resource: Resource, sample: DelaySample) -> Option<Duration> {
+    pub(super) fn add(&mut self, resource: Resource, sample: DelaySample) -> Option<Duration> {
         let is_known = self.slow() == Some(resource);
         let series = &mut self.series[resource as usize];
         series.add(sample);
@@ -191,7 +191,7 @@ impl Diagnosis {
     }
 
     /// Takes the other nodes' delay. Without one, this node stays as healthy or as sick as it is.
-    pub fn compared(&mut self, resource: Resource, own: Duration, others: Option<Duration>) {
+    pub(super) fn compared(&mut self, resource: Resource, own: Duration, others: Option<Duration>) {
         let is_known = self.slow() == Some(resource);
         let series = &mut self.series[resource as usize];
         debug_assert!(series.is_comparing, "only `add` begins a comparison");
@@ -216,7 +216,7 @@ impl Diagnosis {
     }
 
     /// Ends the sickness if its time of recovery has passed.
-    pub fn recover(&mut self) {
+    pub(super) fn recover(&mut self) {
         if let Some(over) = self.sickness.take_if(|it| it.last_seen.elapsed() >= it.recovery) {
             self.last_return = Some((Instant::now(), over.recovery));
         }

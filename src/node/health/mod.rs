@@ -41,7 +41,7 @@ const MAX_COMPARED: usize = 7;
 /// because the three replicas of a busy key may be slower than all other nodes.
 const ENOUGH_TO_IGNORE_ONE: usize = 4;
 
-pub struct NodeHealth {
+pub(crate) struct NodeHealth {
     runtime: Arc<Runtime>,
     disk: Arc<Disk>,
     peers: Arc<Peers>,
@@ -49,18 +49,23 @@ pub struct NodeHealth {
 }
 
 impl NodeHealth {
-    pub fn new(parts: &CoreParts) -> Self {
+    pub(crate) fn new(parts: &CoreParts) -> Self {
         let CoreParts { runtime, disk, peers, .. } = parts.clone();
         Self { runtime, disk, peers, diagnosis: Mutex::default() }
     }
 
     /// Watches this node until it stops.
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         self.runtime.run(HealthWatch::new(self));
     }
 
     /// Responds to a peer in any epoch, because a node with a hanging disk can't adopt a new one.
-    pub async fn answer(&self, envelope: &Envelope, mark: Option<Mark>, ask: HealthAsk) -> Reply {
+    pub(crate) async fn answer(
+        &self,
+        envelope: &Envelope,
+        mark: Option<Mark>,
+        ask: HealthAsk,
+    ) -> Reply {
         let is_serving = *self.runtime.phase.borrow() == Phase::Serving;
         let layout = self.peers.layout.get().filter(|_| is_serving).ok_or(Refusal::NotServing)?;
         let is_meant = envelope.to == Some(layout.this().incarnation);

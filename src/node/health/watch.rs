@@ -85,7 +85,7 @@ impl Recurring for HealthWatch {
 }
 
 impl HealthWatch {
-    pub fn new(health: &Arc<NodeHealth>) -> Self {
+    pub(super) fn new(health: &Arc<NodeHealth>) -> Self {
         let start = health.runtime.opened.boot.this.nonce;
         let watch = Self {
             health: Arc::clone(health),

@@ -24,7 +24,7 @@ use starling_types::{
 /// How long a reader of a bucket's changes may be away without missing a deletion.
 const READERS_AWAY: Duration = Duration::from_hours(24);
 
-pub struct CurrentLayout {
+pub(crate) struct CurrentLayout {
     pub(super) runtime: Arc<Runtime>,
     layout: ArcSwapOption<Layout>,
     /// The stamp of the layout's state, for tasks that wait for another one.
@@ -40,7 +40,7 @@ pub struct CurrentLayout {
 impl Layout {
     /// Locates a key in the partition table for replication factor `table`. Fails unless this node holds that vnode,
     /// now or after the running transition.
-    pub fn place(&self, path: KeyPath, table: ReplicationFactor) -> Result<Place, Refusal> {
+    pub(crate) fn place(&self, path: KeyPath, table: ReplicationFactor) -> Result<Place, Refusal> {
         let vnode = self.state.vnode_of(&path);
         let is_next = || {
             table == self.state.next_factor_of(&path.bucket)
@@ -53,21 +53,21 @@ impl Layout {
     }
 
     /// Refuses to write a record in a bucket that is closed or exact. A write may have begun before the bucket became exact.
-    pub fn refuse_closed(&self, bucket: &Bucket) -> Result<(), Refusal> {
+    pub(crate) fn refuse_closed(&self, bucket: &Bucket) -> Result<(), Refusal> {
         let features = &self.state.features;
         let is_closed = features.is_closed(bucket) || features.exact(bucket).is_some();
         if is_closed { Err(Refusal::Closed) } else { Ok(()) }
     }
 
     /// Whether a key belongs to a vnode of this node, now or after the running transition.
-    pub fn is_right(&self, Place { vnode, path, .. }: &Place) -> bool {
+    pub(crate) fn is_right(&self, Place { vnode, path, .. }: &Place) -> bool {
         let is_there =
             self.state.vnode_of(path) == *vnode || self.state.next_vnode_of(path) == *vnode;
         is_there && self.has_role(*vnode)
     }
 
     /// Refuses a request for a bucket that is being dropped.
-    pub fn refuse_dropping(&self, bucket: &Bucket) -> Result<(), OperationError> {
+    pub(crate) fn refuse_dropping(&self, bucket: &Bucket) -> Result<(), OperationError> {
         match self.state.features.is_dropping(bucket) {
             true => {
                 Err(OperationError::NotReady(ChangeError::Dropping(bucket.clone()).to_string()))
@@ -84,7 +84,7 @@ pub(crate) fn of_documents(settings: BucketSettings) -> BucketSettings {
 }
 
 impl CurrentLayout {
-    pub fn new(runtime: &Arc<Runtime>) -> Self {
+    pub(crate) fn new(runtime: &Arc<Runtime>) -> Self {
         // Beyond loopback, a node without a mode only runs while it looks for its cluster.
         let is_exposed = runtime.settings.listens_beyond_loopback();
         Self {
@@ -99,48 +99,48 @@ impl CurrentLayout {
     }
 
     /// The shape of this cluster's trees.
-    pub fn shape(&self) -> Shape {
+    pub(crate) fn shape(&self) -> Shape {
         let layout = self.get().expect("the layout is set before trees are used");
         Shape::of(layout.state.partitions)
     }
 
     /// Refuses a request about a vnode of which this node has no replica.
-    pub fn owned(&self, vnode: VnodeId) -> Result<(), Refusal> {
+    pub(crate) fn owned(&self, vnode: VnodeId) -> Result<(), Refusal> {
         let layout = self.get().ok_or(Refusal::NotServing)?;
         layout.has_role(vnode).then_some(()).ok_or(Refusal::NoReplica)
     }
 
     /// Whether a transition is streaming this key to this node. If so, its record may not be fsynced yet.
-    pub fn is_received(&self, vnode: VnodeId, path: &KeyPath) -> bool {
+    pub(crate) fn is_received(&self, vnode: VnodeId, path: &KeyPath) -> bool {
         let is_so = |layout: Arc<Layout>| layout.is_incoming(vnode) || layout.is_moving(path);
         self.get().is_some_and(is_so)
     }
 
     /// The level that a peer's release has to support; the lowest while there is no layout.
-    pub fn needed_level(&self) -> FeatureLevel {
+    pub(crate) fn needed_level(&self) -> FeatureLevel {
         let layout = self.layout.load();
         layout.as_ref().map_or(FeatureLevel::OLDEST, |it| it.state.features.needed_level())
     }
 
     /// Whether there is a layout with an old state (correctness, section 23).
-    pub fn is_old(&self) -> bool {
+    pub(crate) fn is_old(&self) -> bool {
         self.layout.load().as_ref().is_some_and(|it| it.state.features.is_old())
     }
 
     /// The layout, once there is one.
-    pub fn get(&self) -> Option<Arc<Layout>> {
+    pub(crate) fn get(&self) -> Option<Arc<Layout>> {
         self.layout.load_full()
     }
 
     /// Reads the cluster state. Until there is a layout, that is the state with which the node has stopped.
-    pub fn of_state<T>(&self, read: impl FnOnce(&ClusterState) -> T) -> Option<T> {
+    pub(crate) fn of_state<T>(&self, read: impl FnOnce(&ClusterState) -> T) -> Option<T> {
         let layout = self.layout.load();
         let present = layout.as_ref().map(|layout| &*layout.state);
         present.or(self.runtime.opened.state.as_ref()).map(read)
     }
 
     /// The layout, if this node serves.
-    pub fn serving(&self) -> Result<Arc<Layout>, OperationError> {
+    pub(crate) fn serving(&self) -> Result<Arc<Layout>, OperationError> {
         let why = match &*self.runtime.phase.borrow() {
             Phase::Serving => None,
             Phase::Starting(why) | Phase::Refusing(why) => Some(why.clone()),
@@ -156,12 +156,12 @@ impl CurrentLayout {
     }
 
     /// Like [`Self::serving`], but also fails while this node is stuck, because its peers would refuse every call.
-    pub fn coordinating(&self) -> Result<Arc<Layout>, OperationError> {
+    pub(crate) fn coordinating(&self) -> Result<Arc<Layout>, OperationError> {
         self.refuse_stuck()?;
         self.serving()
     }
 
-    pub fn refuse_stuck(&self) -> Result<(), OperationError> {
+    pub(crate) fn refuse_stuck(&self) -> Result<(), OperationError> {
         if self.is_stuck.load(Ordering::Relaxed) {
             let why = "this node's disk hangs, so it can't store the cluster's new state; ask another node";
             return Err(OperationError::NotReady(why.into()));
@@ -170,13 +170,13 @@ impl CurrentLayout {
     }
 
     /// A bucket's properties: those in the cluster state, and this node's settings for the rest.
-    pub fn bucket_settings(&self, layout: &Layout, bucket: &Bucket) -> BucketSettings {
+    pub(crate) fn bucket_settings(&self, layout: &Layout, bucket: &Bucket) -> BucketSettings {
         let settings = self.settings_with(bucket, layout.state.buckets.get(bucket));
         if layout.state.features.has_documents(bucket) { of_documents(settings) } else { settings }
     }
 
     /// Returns how a bucket shows concurrent versions.
-    pub fn read_policy(&self, layout: &Layout, bucket: &Bucket) -> ReadPolicy {
+    pub(crate) fn read_policy(&self, layout: &Layout, bucket: &Bucket) -> ReadPolicy {
         match layout.state.features.has_documents(bucket) {
             true => ReadPolicy::Document,
             false => ReadPolicy::Versions(self.bucket_settings(layout, bucket).resolve),
@@ -184,7 +184,11 @@ impl CurrentLayout {
     }
 
     /// Like [`CurrentLayout::bucket_settings`], with the given properties of the bucket.
-    pub fn settings_with(&self, bucket: &Bucket, own: Option<&BucketProperties>) -> BucketSettings {
+    pub(crate) fn settings_with(
+        &self,
+        bucket: &Bucket,
+        own: Option<&BucketProperties>,
+    ) -> BucketSettings {
         let defaults = self.runtime.settings.bucket(bucket);
         let Some(own) = own else { return defaults };
         BucketSettings {
@@ -196,12 +200,12 @@ impl CurrentLayout {
     }
 
     /// The bucket's default `ttl`; `None` if values don't expire by default.
-    pub fn ttl_of(&self, bucket: &Bucket) -> Option<Ttl> {
+    pub(crate) fn ttl_of(&self, bucket: &Bucket) -> Option<Ttl> {
         self.layout.load().as_ref()?.state.features.ttl(bucket)
     }
 
     /// The minimum time for which a bucket's deletions are kept, in ms.
-    pub fn grace_ms(&self, bucket: &Bucket) -> u64 {
+    pub(crate) fn grace_ms(&self, bucket: &Bucket) -> u64 {
         let mut grace = self.runtime.settings.gc_grace;
         let has_readers =
             self.get().is_some_and(|layout| layout.state.features.feed(bucket).is_some());
@@ -220,22 +224,22 @@ impl CurrentLayout {
 
     /// Whether a bucket's expired values give up their bytes before their keys are purged. A document keeps them,
     /// because its state has the receipts, and is joined with those of concurrent writes.
-    pub fn frees_expired(&self, bucket: &Bucket) -> bool {
+    pub(crate) fn frees_expired(&self, bucket: &Bucket) -> bool {
         self.get().is_some_and(|layout| !layout.state.features.has_documents(bucket))
     }
 
     /// Whether a bucket has other sites.
-    pub fn is_shared(&self, bucket: &Bucket) -> bool {
+    pub(crate) fn is_shared(&self, bucket: &Bucket) -> bool {
         self.get().is_some_and(|layout| layout.state.features.sites().is_shared(bucket))
     }
 
     /// The key that seals context tokens, once the cluster is known.
-    pub fn token_key(&self) -> Result<&TokenKey, OperationError> {
+    pub(crate) fn token_key(&self) -> Result<&TokenKey, OperationError> {
         self.serving().map(|layout| self.token_key_of(&layout))
     }
 
     /// Fingerprints of the secrets with which this node opens context tokens. The first secret also seals them.
-    pub fn secret_marks(&self) -> Vec<u32> {
+    pub(crate) fn secret_marks(&self) -> Vec<u32> {
         let secrets = &self.runtime.settings.cluster_secrets;
         let mark = |secret: &Option<Secret>| {
             let Some(secret) = secret else { return 0 };
@@ -247,12 +251,12 @@ impl CurrentLayout {
     }
 
     /// The key that seals context tokens in this layout's cluster.
-    pub fn token_key_of(&self, layout: &Layout) -> &TokenKey {
+    pub(crate) fn token_key_of(&self, layout: &Layout) -> &TokenKey {
         self.token_key.get_or_init(|| self.token_key_for(layout.state.cluster))
     }
 
     /// The key that signs the cursors of a bucket's lists. A drop changes it, so that no list mixes old and new keys.
-    pub fn cursor_key_of(&self, layout: &Layout, bucket: &Bucket) -> TokenKey {
+    pub(crate) fn cursor_key_of(&self, layout: &Layout, bucket: &Bucket) -> TokenKey {
         let key = self.token_key_of(layout);
         match layout.state.features.drops().last_of(bucket) {
             Some(number) => key.for_purpose(&format!("starling 2026 cursors after drop {number}")),
@@ -262,7 +266,7 @@ impl CurrentLayout {
 
     /// The keys for verifying context tokens issued by a bucket's other sites. They work only if that site has the same
     /// cluster secret as this one, or neither has a secret.
-    pub fn token_keys_of_sites(&self, bucket: &Bucket) -> Vec<(ClusterId, TokenKey)> {
+    pub(crate) fn token_keys_of_sites(&self, bucket: &Bucket) -> Vec<(ClusterId, TokenKey)> {
         let Some(layout) = self.get() else { return Vec::new() };
         let sites = layout.state.features.sites().of(bucket);
         sites.map(|(_, site)| (site.cluster, self.token_key_for(site.cluster))).collect()
@@ -278,32 +282,32 @@ impl CurrentLayout {
     }
 
     /// Seals and opens the session tokens of this layout's cluster.
-    pub fn session_seal(&self, layout: &Layout) -> &SessionSeal {
+    pub(crate) fn session_seal(&self, layout: &Layout) -> &SessionSeal {
         self.session_seal
             .get_or_init(|| SessionSeal::new(self.token_key_of(layout), layout.state.cluster))
     }
 
     /// Whether any bucket has limits. Called for every request.
-    pub fn has_limits(&self) -> bool {
+    pub(crate) fn has_limits(&self) -> bool {
         self.layout.load().as_ref().is_some_and(|it| it.state.features.has_limits())
     }
 
     /// Fails unless `at` is this node's current state.
-    pub fn refuse_stale(&self, at: &StateStamp) -> Result<(), Refusal> {
+    pub(crate) fn refuse_stale(&self, at: &StateStamp) -> Result<(), Refusal> {
         let layout = self.layout.load();
         let layout = layout.as_ref().ok_or(Refusal::NotServing)?;
         if layout.stamp == *at { Ok(()) } else { Err(Refusal::StaleEpoch) }
     }
 
     /// The layout, if this node serves and `at` is its current state.
-    pub fn serving_at(&self, at: &StateStamp) -> Result<Arc<Layout>, Refusal> {
+    pub(crate) fn serving_at(&self, at: &StateStamp) -> Result<Arc<Layout>, Refusal> {
         let layout = self.serving().map_err(|_| Refusal::NotServing)?;
         if layout.stamp == *at { Ok(layout) } else { Err(Refusal::StaleEpoch) }
     }
 
     /// Rejects reads of a bucket that is closed for a drop or a change of its kind. Other nodes may already have
     /// finished that change and accepted new writes, which a read here would miss.
-    pub fn refuse_reads_of(&self, bucket: &Bucket) -> Result<(), OperationError> {
+    pub(crate) fn refuse_reads_of(&self, bucket: &Bucket) -> Result<(), OperationError> {
         let is_closed =
             self.layout.load().as_ref().is_some_and(|it| it.state.features.is_closed(bucket));
         if is_closed && !self.runtime.instruments.has(PlantedBug::ClosedBucketRead) {
@@ -316,7 +320,7 @@ impl CurrentLayout {
     }
 
     /// Whether this node has moved on from an epoch.
-    pub fn is_past(&self, at: &StateStamp) -> bool {
+    pub(crate) fn is_past(&self, at: &StateStamp) -> bool {
         self.refuse_stale(at) == Err(Refusal::StaleEpoch)
     }
 
@@ -324,18 +328,18 @@ impl CurrentLayout {
     ///
     /// # Errors
     /// [`Refusal::StaleEpoch`].
-    pub fn with_ring_of(&self, begun: &Layout) -> Result<Arc<Layout>, Refusal> {
+    pub(crate) fn with_ring_of(&self, begun: &Layout) -> Result<Arc<Layout>, Refusal> {
         self.get().filter(|layout| layout.has_ring_of(begun)).ok_or(Refusal::StaleEpoch)
     }
 
     /// Whether `state` is the current layout's, and that has the ring of `begun`.
-    pub fn has_ring_in(&self, state: &ClusterState, begun: &Layout) -> bool {
+    pub(crate) fn has_ring_in(&self, state: &ClusterState, begun: &Layout) -> bool {
         self.with_ring_of(begun).is_ok_and(|now| std::ptr::eq(&*now.state, state))
     }
 
     /// Runs one step of longer work in the current layout. Repeats the step if it fails and a new epoch has begun, as
     /// long as the ring is that of `begun`. So new buckets and tokens don't make the work start over.
-    pub async fn in_ring_of<T, E, F: Future<Output = Result<T, E>>>(
+    pub(crate) async fn in_ring_of<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         begun: &Arc<Layout>,
         step: impl Fn(Arc<Layout>) -> F,
@@ -351,7 +355,7 @@ impl CurrentLayout {
     }
 
     /// Installs a new layout.
-    pub fn set(&self, layout: Arc<Layout>) {
+    pub(crate) fn set(&self, layout: Arc<Layout>) {
         let stamp = Some(layout.stamp);
         self.runtime.instruments.adopted(&layout.stamp);
         self.layout.store(Some(layout));
@@ -359,7 +363,7 @@ impl CurrentLayout {
     }
 
     /// Like [`Layout::place`], in the current layout.
-    pub fn place(&self, path: KeyPath, table: ReplicationFactor) -> Result<Place, Refusal> {
+    pub(crate) fn place(&self, path: KeyPath, table: ReplicationFactor) -> Result<Place, Refusal> {
         self.get().ok_or(Refusal::NotServing)?.place(path, table)
     }
 }

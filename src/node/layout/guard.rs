@@ -6,7 +6,7 @@ use starling_types::AuthMode;
 
 /// The peers that a node serves without a proof of their credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unproven {
+pub(crate) enum Unproven {
     All,
     /// Existing members, until all have proved theirs.
     Members,
@@ -15,17 +15,17 @@ pub enum Unproven {
 
 impl CurrentLayout {
     /// The mode in which this node serves clients now.
-    pub fn auth(&self) -> AuthMode {
+    pub(crate) fn auth(&self) -> AuthMode {
         let chosen = self.runtime.settings.auth.or_else(|| self.guard()?.auth);
         chosen.unwrap_or(self.default_auth)
     }
 
     /// Whether other machines are served without a token.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.auth() != AuthMode::Enforce && self.runtime.settings.listens_beyond_loopback()
     }
 
-    pub fn serves_unproven(&self) -> Unproven {
+    pub(crate) fn serves_unproven(&self) -> Unproven {
         let settings = &self.runtime.settings;
         match self.guard() {
             None if settings.requires_proof_at_first() => Unproven::None,

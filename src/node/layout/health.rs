@@ -12,7 +12,7 @@ use starling_peer::messages::{DiskRoom, HealthNotice, Resource};
 const FULL_FOR: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
-pub struct StatedHealth {
+pub(crate) struct StatedHealth {
     notice: Mutex<HealthNotice>,
     /// Follows `notice`, so that requests take no lock in a healthy cluster.
     is_sick: AtomicBool,
@@ -24,35 +24,35 @@ pub struct StatedHealth {
 
 impl StatedHealth {
     #[inline]
-    pub fn is_sick(&self) -> bool {
+    pub(crate) fn is_sick(&self) -> bool {
         self.is_sick.load(Ordering::SeqCst)
     }
 
     /// The resource that makes the node sick.
     #[inline]
-    pub fn slow(&self) -> Option<Resource> {
+    pub(crate) fn slow(&self) -> Option<Resource> {
         if self.is_sick() { self.notice().slow } else { None }
     }
 
-    pub fn notice(&self) -> HealthNotice {
+    pub(crate) fn notice(&self) -> HealthNotice {
         *self.notice.lock()
     }
 
     /// What the node's disk has room for, as far as the node has said.
     #[inline]
-    pub fn room(&self) -> DiskRoom {
+    pub(crate) fn room(&self) -> DiskRoom {
         let full = self.may_be_full.load(Ordering::Relaxed).then(|| *self.full.lock()).flatten();
         full.filter(|(_, at)| at.elapsed() < FULL_FOR).map_or(DiskRoom::ForValues, |(room, _)| room)
     }
 
-    pub fn note_room(&self, room: DiskRoom) {
+    pub(crate) fn note_room(&self, room: DiskRoom) {
         let mut full = self.full.lock();
         *full = (room != DiskRoom::ForValues).then(|| (room, Instant::now()));
         self.may_be_full.store(full.is_some(), Ordering::Relaxed);
     }
 
     /// Keeps a notice, unless a later one is known. True if the node has thereby stepped aside or returned.
-    pub fn adopt(&self, notice: HealthNotice) -> bool {
+    pub(crate) fn adopt(&self, notice: HealthNotice) -> bool {
         let mut known = self.notice.lock();
         if notice.start == known.start && notice.number <= known.number {
             return false;

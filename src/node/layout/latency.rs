@@ -23,7 +23,7 @@ const REACHABLE_FOR: Duration = Duration::from_millis(10);
 
 /// The recent p95 of one peer's read latency, and the time of its last response.
 #[derive(Debug)]
-pub struct Latency {
+pub(crate) struct Latency {
     contact: Mutex<LastContact>,
     window: Mutex<Window>,
     p95_us: AtomicU64,
@@ -56,24 +56,24 @@ impl Default for Latency {
 
 impl Latency {
     /// Records a response to a call of any kind.
-    pub fn note_response(&self, at: Instant) {
+    pub(crate) fn note_response(&self, at: Instant) {
         let mut contact = self.contact.lock();
         contact.responded = Some(at);
         contact.called = None;
     }
 
-    pub fn note_call(&self, at: Instant) {
+    pub(crate) fn note_call(&self, at: Instant) {
         self.contact.lock().called.get_or_insert(at);
     }
 
     /// Whether the peer was called, and has been silent since for much longer than a read usually takes.
-    pub fn is_overdue(&self) -> bool {
+    pub(crate) fn is_overdue(&self) -> bool {
         let called = self.contact.lock().called;
         called.is_some_and(|at| at.elapsed() > INITIAL.max(2 * self.hedge_after()))
     }
 
     /// Calls `look` to find out whether the peer is reachable, unless it was a moment ago.
-    pub fn is_reachable(&self, look: impl FnOnce() -> bool) -> bool {
+    pub(crate) fn is_reachable(&self, look: impl FnOnce() -> bool) -> bool {
         let now = Instant::now();
         if self.contact.lock().reachable_until.is_some_and(|until| now < until) {
             return true;
@@ -84,22 +84,22 @@ impl Latency {
     }
 
     /// Whether the peer's last response is at most this old.
-    pub fn has_responded_within(&self, age: Duration) -> bool {
+    pub(crate) fn has_responded_within(&self, age: Duration) -> bool {
         let responded = self.contact.lock().responded;
         responded.is_some_and(|at| at.elapsed() <= age)
     }
 
-    pub fn note_ping(&self, took: Duration) {
+    pub(crate) fn note_ping(&self, took: Duration) {
         self.round_trip_us.store(took.as_micros() as u64, Ordering::Relaxed);
     }
 
     /// The latency of the link alone; zero if it is unknown.
-    pub fn round_trip(&self) -> Duration {
+    pub(crate) fn round_trip(&self) -> Duration {
         Duration::from_micros(self.round_trip_us.load(Ordering::Relaxed))
     }
 
     /// Records a latency sample.
-    pub fn record(&self, took: Duration) {
+    pub(crate) fn record(&self, took: Duration) {
         let mut window = self.window.lock();
         let at = window.count % WINDOW;
         window.samples_us[at] = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
@@ -112,7 +112,7 @@ impl Latency {
     }
 
     /// How long a read waits for this peer before it sends a hedged request.
-    pub fn hedge_after(&self) -> Duration {
+    pub(crate) fn hedge_after(&self) -> Duration {
         Duration::from_micros(self.p95_us.load(Ordering::Relaxed)).max(LEAST)
     }
 }
@@ -125,20 +125,20 @@ const MAX_HEDGES: u64 = 100;
 
 /// Limits hedging to one read in twenty.
 #[derive(Debug, Default)]
-pub struct HedgeBudget {
+pub(crate) struct HedgeBudget {
     /// Each read adds 1, and each hedge costs `READS_PER_HEDGE`.
     credit: AtomicU64,
 }
 
 impl HedgeBudget {
     /// Credits reads.
-    pub fn earn(&self, reads: usize) {
+    pub(crate) fn earn(&self, reads: usize) {
         let earned = |credit: u64| (credit + reads as u64).min(MAX_HEDGES * READS_PER_HEDGE);
         self.credit.update(Ordering::Relaxed, Ordering::Relaxed, earned);
     }
 
     /// Spends one hedge. False if the budget is empty.
-    pub fn spend(&self) -> bool {
+    pub(crate) fn spend(&self) -> bool {
         let spent = |credit: u64| credit.checked_sub(READS_PER_HEDGE);
         self.credit.try_update(Ordering::Relaxed, Ordering::Relaxed, spent).is_ok()
     }

@@ -9,14 +9,14 @@
 mod current;
 mod guard;
 mod health;
-pub mod latency;
+pub(crate) mod latency;
 mod place;
 mod ring;
 
 pub(crate) use self::current::of_documents;
-pub use current::CurrentLayout;
-pub use guard::Unproven;
-pub use place::Place;
+pub(crate) use current::CurrentLayout;
+pub(crate) use guard::Unproven;
+pub(crate) use place::Place;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,11 +41,11 @@ use starling_protocol::ring::Table;
 use starling_types::{Bucket, DataIncarnation, KeyPath, Level, NodeId, PartitionId, VnodeId};
 
 /// The number of [`Layout::first_voters`].
-pub const FIRST_VOTERS: usize = 5;
+pub(crate) const FIRST_VOTERS: usize = 5;
 
 /// One node of the cluster, as this one sees it.
 #[derive(Debug)]
-pub struct Peer {
+pub(crate) struct Peer {
     pub id: NodeId,
     /// The address in the cluster state.
     pub listed: PeerAddress,
@@ -65,7 +65,7 @@ pub struct Peer {
 
 /// The cluster state of one epoch, ready for use.
 #[derive(Debug)]
-pub struct Layout {
+pub(crate) struct Layout {
     pub state: Arc<ClusterState>,
     pub stamp: StateStamp,
     delta: Option<Arc<StateDelta>>,
@@ -84,7 +84,7 @@ pub struct Layout {
 
 /// The nodes that hold a key.
 #[derive(Clone, Debug)]
-pub struct ReplicaSet {
+pub(crate) struct ReplicaSet {
     /// The cluster state in which this set is valid.
     pub at: StateStamp,
     /// The vnode that reads use and writes are minted in.
@@ -111,7 +111,7 @@ pub struct ReplicaSet {
 
 /// Why a node can't work with a cluster state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum LayoutError {
+pub(crate) enum LayoutError {
     /// The state does not list this node.
     #[error(
         "this node is not in the cluster's layout; it keeps its data and serves nothing. To join \
@@ -139,22 +139,22 @@ pub enum LayoutError {
 
 impl Peer {
     /// Where the peer is reached now.
-    pub fn address(&self) -> PeerAddress {
+    pub(crate) fn address(&self) -> PeerAddress {
         PeerAddress::clone(&self.address.load())
     }
 
     /// Like [`Self::address`], without a copy.
-    pub fn with_address<T>(&self, read: impl FnOnce(&PeerAddress) -> T) -> T {
+    pub(crate) fn with_address<T>(&self, read: impl FnOnce(&PeerAddress) -> T) -> T {
         read(&self.address.load())
     }
 
     /// Sends all further requests to another address.
-    pub fn move_to(&self, address: PeerAddress) {
+    pub(crate) fn move_to(&self, address: PeerAddress) {
         self.address.store(Arc::new(address));
     }
 
     /// The peer's state according to the failure detector.
-    pub fn state(&self) -> NodeState {
+    pub(crate) fn state(&self) -> NodeState {
         if self.is_gone {
             return NodeState::Down;
         }
@@ -166,17 +166,17 @@ impl Peer {
     }
 
     /// Whether the peer gets requests. True unless it is known to be down.
-    pub fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         self.state() != NodeState::Down
     }
 
     /// Whether it will never run again.
-    pub fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&self) -> bool {
         self.is_gone
     }
 
     /// Sets the failure detector's view of the peer. Returns whether it changed.
-    pub fn set_state(&self, state: NodeState) -> bool {
+    pub(crate) fn set_state(&self, state: NodeState) -> bool {
         let code = match state {
             NodeState::Up => 0,
             NodeState::Suspect => 1,
@@ -188,13 +188,13 @@ impl Peer {
 
 impl Layout {
     /// The memory that parsing takes when a record is shown or indexed.
-    pub fn memory_to_show(&self, path: &KeyPath, record: &Record) -> usize {
+    pub(crate) fn memory_to_show(&self, path: &KeyPath, record: &Record) -> usize {
         if self.state.features.has_documents(&path.bucket) { memory_for_record(record) } else { 0 }
     }
 
     /// Builds the layout for the node `id` with the data directory `incarnation`. The peers' runtime state carries over
     /// from the previous layout.
-    pub fn new(
+    pub(crate) fn new(
         StampedState { state, stamp, delta }: StampedState,
         id: &NodeId,
         incarnation: DataIncarnation,
@@ -236,13 +236,13 @@ impl Layout {
         Ok(Self { state, stamp, delta, changed, ring, peers, me, present, next })
     }
 
-    pub fn stamped(&self) -> StampedState {
+    pub(crate) fn stamped(&self) -> StampedState {
         let (state, delta) = (Arc::clone(&self.state), self.delta.clone());
         StampedState { state, stamp: self.stamp, delta }
     }
 
     /// The buckets whose features differ from those in an earlier state. Without one, all buckets that have features.
-    pub fn changed_buckets(&self, before: Option<&StampedState>) -> Arc<BTreeSet<Bucket>> {
+    pub(crate) fn changed_buckets(&self, before: Option<&StampedState>) -> Arc<BTreeSet<Bucket>> {
         let features = &self.state.features;
         Arc::new(match (before, &self.changed) {
             (Some(before), Some((stamp, changed))) if before.stamp == *stamp => {
@@ -255,7 +255,7 @@ impl Layout {
 
     /// The first voters that are up, in the order of their names. They do the work that involves all nodes, so that
     /// not every node asks every other.
-    pub fn first_voters(&self) -> impl Iterator<Item = &Arc<Peer>> {
+    pub(crate) fn first_voters(&self) -> impl Iterator<Item = &Arc<Peer>> {
         // A node that reuses a voter's name with a new data directory is not that voter.
         let peer_of = |voter: &ClusterNode| {
             self.peer(&voter.id).filter(|peer| peer.incarnation == voter.incarnation)
@@ -264,50 +264,50 @@ impl Layout {
     }
 
     /// Whether this node is the very first of the [`Self::first_voters`], and so should propose.
-    pub fn is_first_voter(&self) -> bool {
+    pub(crate) fn is_first_voter(&self) -> bool {
         self.first_voters().next().is_some_and(|first| Arc::ptr_eq(first, self.this()))
     }
 
-    pub fn is_among_first_voters(&self) -> bool {
+    pub(crate) fn is_among_first_voters(&self) -> bool {
         self.first_voters().any(|voter| Arc::ptr_eq(voter, self.this()))
     }
 
     /// Whether this node may soon be removed: it is leaving and holds nothing, or is joining in a transition that may
     /// be aborted.
-    pub fn may_go(&self) -> bool {
+    pub(crate) fn may_go(&self) -> bool {
         let me = self.this();
         let listed = self.state.node(&me.id).filter(|node| node.incarnation == me.incarnation);
         listed.is_none_or(|it| it.role == Role::Leaving && self.state.transition.is_none())
     }
 
     /// The node of this name that requests are sent to.
-    pub fn peer(&self, id: &NodeId) -> Option<&Arc<Peer>> {
+    pub(crate) fn peer(&self, id: &NodeId) -> Option<&Arc<Peer>> {
         find(&self.peers, id)
     }
 
     /// This node, as others see it.
-    pub fn this(&self) -> &Arc<Peer> {
+    pub(crate) fn this(&self) -> &Arc<Peer> {
         &self.peers[self.me]
     }
 
     /// Whether requests are sent to a node; this node itself always counts as up.
-    pub fn is_up(&self, peer: &Arc<Peer>) -> bool {
+    pub(crate) fn is_up(&self, peer: &Arc<Peer>) -> bool {
         Arc::ptr_eq(peer, self.this()) || peer.is_up()
     }
 
     /// All nodes except this one.
-    pub fn others(&self) -> impl Iterator<Item = &Arc<Peer>> {
+    pub(crate) fn others(&self) -> impl Iterator<Item = &Arc<Peer>> {
         let me = self.me;
         self.peers.iter().enumerate().filter(move |(i, _)| *i != me).map(|(_, peer)| peer)
     }
 
     /// The replica set of a key.
-    pub fn replica_set(&self, path: &KeyPath) -> ReplicaSet {
+    pub(crate) fn replica_set(&self, path: &KeyPath) -> ReplicaSet {
         self.set_in(&path.bucket, self.state.vnode_of(path).partition)
     }
 
     /// The replica set of a bucket's keys in a partition.
-    pub fn set_in(&self, bucket: &Bucket, partition: PartitionId) -> ReplicaSet {
+    pub(crate) fn set_in(&self, bucket: &Bucket, partition: PartitionId) -> ReplicaSet {
         let vnode = VnodeId { table: self.state.factor_of(bucket), partition };
         match self.state.transition {
             None => self.set_of(vnode, vnode),
@@ -319,7 +319,7 @@ impl Layout {
     }
 
     /// The replica set of a vnode, now and after the running transition.
-    pub fn replicas_of(&self, vnode: VnodeId) -> ReplicaSet {
+    pub(crate) fn replicas_of(&self, vnode: VnodeId) -> ReplicaSet {
         self.set_of(vnode, vnode)
     }
 
@@ -368,20 +368,20 @@ impl Layout {
 
     /// The present holders of a vnode, without those that will never run again. This node may be
     /// one.
-    pub fn present_holders(&self, vnode: VnodeId) -> Vec<Arc<Peer>> {
+    pub(crate) fn present_holders(&self, vnode: VnodeId) -> Vec<Arc<Peer>> {
         let table = self.state.table(vnode.table);
         let holders = table.into_iter().flat_map(|table| row(table, vnode, &self.present));
         holders.filter(|peer| !peer.is_gone).cloned().collect()
     }
 
     /// Whether a vnode is assigned to this node, now or after the running transition.
-    pub fn has_role(&self, vnode: VnodeId) -> bool {
+    pub(crate) fn has_role(&self, vnode: VnodeId) -> bool {
         self.is_present(vnode) || self.is_next(vnode)
     }
 
     /// Whether a vnode is assigned to this node only after the running transition, so that it has
     /// to receive the data.
-    pub fn is_incoming(&self, vnode: VnodeId) -> bool {
+    pub(crate) fn is_incoming(&self, vnode: VnodeId) -> bool {
         !self.is_present(vnode) && self.is_next(vnode)
     }
 
@@ -404,13 +404,13 @@ impl Layout {
     }
 
     /// Whether the keys of this bucket go to another table in the running transition.
-    pub fn is_moving(&self, path: &KeyPath) -> bool {
+    pub(crate) fn is_moving(&self, path: &KeyPath) -> bool {
         self.state.transition.is_some()
             && self.state.factor_of(&path.bucket) != self.state.next_factor_of(&path.bucket)
     }
 
     /// The live nodes outside a set, in ring order and with the sick ones last. They may stand in for its replicas.
-    pub fn fallbacks(&self, set: &ReplicaSet) -> Vec<Arc<Peer>> {
+    pub(crate) fn fallbacks(&self, set: &ReplicaSet) -> Vec<Arc<Peer>> {
         let Some(table) = self.state.table(set.vnode.table) else { return Vec::new() };
         let all = table.replicas(set.vnode.partition).chain(table.fallbacks(set.vnode.partition));
         let peers = all.filter_map(|id| self.peer(id));
@@ -424,7 +424,7 @@ impl Layout {
 
     /// The set with a fallback in place of each replica that is down, as long as there are
     /// fallbacks (sloppy quorum: Dynamo, section 4.6).
-    pub fn with_stand_ins(&self, set: &ReplicaSet) -> ReplicaSet {
+    pub(crate) fn with_stand_ins(&self, set: &ReplicaSet) -> ReplicaSet {
         let mine = self.this();
         let mut sloppy = set.clone();
         let mut fallbacks = self.fallbacks(set).into_iter();
@@ -475,33 +475,33 @@ impl Peer {
 
 impl ReplicaSet {
     /// The size of the present set, which is the N of consistency levels.
-    pub fn n(&self) -> u8 {
+    pub(crate) fn n(&self) -> u8 {
         self.present
     }
 
     /// The number of replicas, including those that the running transition adds.
-    pub fn places(&self) -> u8 {
+    pub(crate) fn places(&self) -> u8 {
         self.peers.len() as u8
     }
 
     /// The node at this replica index.
     #[inline]
-    pub fn peer(&self, replica: ReplicaIndex) -> &Arc<Peer> {
+    pub(crate) fn peer(&self, replica: ReplicaIndex) -> &Arc<Peer> {
         &self.peers.as_slice()[replica.index()]
     }
 
     /// The vnode in which this replica stores the key.
-    pub fn vnode_at(&self, replica: ReplicaIndex) -> VnodeId {
+    pub(crate) fn vnode_at(&self, replica: ReplicaIndex) -> VnodeId {
         if replica.0 < self.present { self.vnode } else { self.next_vnode }
     }
 
     /// All replica indexes.
-    pub fn indices(&self) -> impl Iterator<Item = ReplicaIndex> + use<> {
+    pub(crate) fn indices(&self) -> impl Iterator<Item = ReplicaIndex> + use<> {
         (0..self.places()).map(ReplicaIndex)
     }
 
     /// The quorums that a write must reach.
-    pub fn write_quorums(&self, level: Level) -> SmallVec<Quorum, 2> {
+    pub(crate) fn write_quorums(&self, level: Level) -> SmallVec<Quorum, 2> {
         let of = |members: Places| Quorum { members, required: level.clamped(members.count()) };
         let mut quorums = SmallVec::from([of(Places::first(self.present))]);
         quorums.extend(self.next.map(of));
@@ -509,7 +509,7 @@ impl ReplicaSet {
     }
 
     /// The quorums that a read must reach.
-    pub fn read_quorums(&self, level: Level) -> SmallVec<Quorum, 2> {
+    pub(crate) fn read_quorums(&self, level: Level) -> SmallVec<Quorum, 2> {
         let mut quorums = self.write_quorums(level);
         if !self.is_switched {
             quorums.truncate(1);
@@ -519,7 +519,7 @@ impl ReplicaSet {
 
     /// The replica sets in which a read repair must reach a majority: the current set and, during a transition, the
     /// next one.
-    pub fn mended(&self) -> SmallVec<Places, 2> {
+    pub(crate) fn mended(&self) -> SmallVec<Places, 2> {
         let mut sets = SmallVec::from([Places::first(self.present)]);
         sets.extend(self.next);
         sets
@@ -527,33 +527,33 @@ impl ReplicaSet {
 
     /// Whether requests are sent to a replica; this node itself always counts as up.
     #[inline]
-    pub fn is_up(&self, replica: ReplicaIndex) -> bool {
+    pub(crate) fn is_up(&self, replica: ReplicaIndex) -> bool {
         self.is_here(replica) || self.peer(replica).is_up()
     }
 
     /// Whether the node at this index has stepped aside.
     #[inline]
-    pub fn is_sick(&self, replica: ReplicaIndex) -> bool {
+    pub(crate) fn is_sick(&self, replica: ReplicaIndex) -> bool {
         self.peer(replica).health.is_sick()
     }
 
     /// Whether this index refers to the local node, as a replica or as a fallback.
-    pub fn is_here(&self, replica: ReplicaIndex) -> bool {
+    pub(crate) fn is_here(&self, replica: ReplicaIndex) -> bool {
         self.here.has(replica)
     }
 
     /// Whether the node at this index is a fallback for a replica that is down.
-    pub fn is_stand_in(&self, replica: ReplicaIndex) -> bool {
+    pub(crate) fn is_stand_in(&self, replica: ReplicaIndex) -> bool {
         self.stand_ins.has(replica)
     }
 
     /// The nodes that may stand in for further replicas, best first.
-    pub fn spares(&self) -> &[Arc<Peer>] {
+    pub(crate) fn spares(&self) -> &[Arc<Peer>] {
         &self.spares
     }
 
     /// Whether any node stands in for a replica.
-    pub fn has_stand_ins(&self) -> bool {
+    pub(crate) fn has_stand_ins(&self) -> bool {
         self.stand_ins != Places::default()
     }
 }

@@ -9,35 +9,35 @@ use starling_types::{KeyPath, VnodeId};
 
 /// A key on this node.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub(crate) struct Place {
     pub vnode: VnodeId,
     pub path: KeyPath,
     key: Bytes,
 }
 
 impl Place {
-    pub fn new(vnode: VnodeId, path: KeyPath) -> Self {
+    pub(crate) fn new(vnode: VnodeId, path: KeyPath) -> Self {
         let key = record_key(vnode, &path);
         Self { vnode, path, key }
     }
 
     /// The key under which its record is stored and locked.
-    pub fn key(&self) -> &Bytes {
+    pub(crate) fn key(&self) -> &Bytes {
         &self.key
     }
 
     /// The path's bytes.
-    pub fn path_bytes(&self) -> &[u8] {
+    pub(crate) fn path_bytes(&self) -> &[u8] {
         path_of_record_key(&self.key)
     }
 
     /// The key's leaf in the vnode's hash tree.
-    pub fn leaf(&self, shape: Shape) -> LeafIndex {
+    pub(crate) fn leaf(&self, shape: Shape) -> LeafIndex {
         shape.leaf_of(token_of_bytes(self.path_bytes()))
     }
 
     /// The key under which the digest of its record is stored.
-    pub fn tree_key(&self, shape: Shape) -> Bytes {
+    pub(crate) fn tree_key(&self, shape: Shape) -> Bytes {
         tree_key_of(self.leaf(shape).0, &self.key)
     }
 }

@@ -18,7 +18,7 @@ pub(super) struct OwnRing {
 
 impl OwnRing {
     /// Reuses the ring of the previous layout if no data can have moved since.
-    pub fn of(state: &ClusterState, this: &Peer, before: Option<&Layout>) -> Arc<Self> {
+    pub(super) fn of(state: &ClusterState, this: &Peer, before: Option<&Layout>) -> Arc<Self> {
         // Skipped epochs may hide a transition that was aborted, unless one transition has run all the time.
         let is_same = |before: &&Layout| {
             before.state.ring_version() == state.ring_version()
@@ -51,25 +51,25 @@ fn vnodes_in(table: &Table, node: &NodeId) -> impl Iterator<Item = VnodeId> {
 impl Layout {
     /// Whether no data has had to move or to be removed between two layouts of this node. Work on vnodes that began in
     /// one of them can go on in the other (correctness, section 7, rule 22).
-    pub fn has_ring_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_ring_of(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.ring, &other.ring)
     }
 
     /// The vnodes that this node and another one both hold at present, in the order of tables and partitions. Both
     /// nodes get the same list.
-    pub fn shared_vnodes(&self, other: &NodeId) -> Vec<VnodeId> {
+    pub(crate) fn shared_vnodes(&self, other: &NodeId) -> Vec<VnodeId> {
         let listed = self.state.node(other).zip(self.peer(other));
         let is_present = listed.is_some_and(|(node, peer)| peer.incarnation == node.incarnation);
         self.ring.shared.get(other).filter(|_| is_present).cloned().unwrap_or_default()
     }
 
     /// The present vnodes of this node, over all tables.
-    pub fn own_vnodes(&self) -> Vec<VnodeId> {
+    pub(crate) fn own_vnodes(&self) -> Vec<VnodeId> {
         self.ring.own.clone()
     }
 
     /// The vnodes of this node after the running transition.
-    pub fn next_vnodes(&self) -> Vec<VnodeId> {
+    pub(crate) fn next_vnodes(&self) -> Vec<VnodeId> {
         self.ring.next.clone()
     }
 }

@@ -11,8 +11,8 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-pub use self::notes::PullNotes;
-pub use self::rollback::{NoticedRollback, Rollback};
+pub(crate) use self::notes::PullNotes;
+pub(crate) use self::rollback::{NoticedRollback, Rollback};
 use crate::layout::{Layout, Peer};
 use crate::operation::{
     ReplicationAsk, ReplicationRequest, ReplicationResponse, SiteFailure, SiteTransport,
@@ -31,13 +31,13 @@ use starling_types::{Bucket, ClusterId, SiteName};
 const LONGEST_CALL: Duration = Duration::from_mins(30);
 
 /// The pull of one bucket from one site.
-pub struct Pull<'a> {
+pub(crate) struct Pull<'a> {
     pub id: PullId,
     pub name: &'a SiteName,
     pub site: &'a Site,
 }
 
-pub struct Links {
+pub(crate) struct Links {
     runtime: Arc<Runtime>,
     transport: Option<Arc<dyn SiteTransport>>,
     pub notes: PullNotes,
@@ -47,13 +47,13 @@ pub struct Links {
 }
 
 /// The ids of all sites of a bucket, this one included.
-pub fn sites_of(layout: &Layout, bucket: &Bucket) -> BTreeSet<HexClusterId> {
+pub(crate) fn sites_of(layout: &Layout, bucket: &Bucket) -> BTreeSet<HexClusterId> {
     let others = layout.state.features.sites().of(bucket).map(|(_, site)| site.cluster);
     others.chain([layout.state.cluster]).map(HexClusterId).collect()
 }
 
 impl Links {
-    pub fn new(parts: &CoreParts, transport: Option<Arc<dyn SiteTransport>>) -> Self {
+    pub(crate) fn new(parts: &CoreParts, transport: Option<Arc<dyn SiteTransport>>) -> Self {
         Self {
             runtime: Arc::clone(&parts.runtime),
             transport,
@@ -63,13 +63,13 @@ impl Links {
         }
     }
 
-    pub fn transport(&self) -> Result<&dyn SiteTransport, SiteFailure> {
+    pub(crate) fn transport(&self) -> Result<&dyn SiteTransport, SiteFailure> {
         self.transport
             .as_deref()
             .ok_or_else(|| SiteFailure::Failed("this node can't call other sites".into()))
     }
 
-    pub fn pulls_of<'a>(&self, layout: &'a Layout, bucket: &Bucket) -> Vec<Pull<'a>> {
+    pub(crate) fn pulls_of<'a>(&self, layout: &'a Layout, bucket: &Bucket) -> Vec<Pull<'a>> {
         let keeps_notes = self.runtime.instruments.has(PlantedBug::NoteKeptAfterLoss);
         let pull = |(name, site): (_, &'a Site)| {
             let (copies, recovery) =
@@ -83,7 +83,7 @@ impl Links {
         layout.state.features.sites().of(bucket).map(pull).collect()
     }
 
-    pub fn pulls<'a>(&self, layout: &'a Layout) -> Vec<Pull<'a>> {
+    pub(crate) fn pulls<'a>(&self, layout: &'a Layout) -> Vec<Pull<'a>> {
         layout
             .state
             .features
@@ -96,7 +96,7 @@ impl Links {
     /// The node that runs a pull: the first live candidate. The candidates are the replicas of the partition that the
     /// bucket's name hashes to, then all other nodes. Each time the pull is handed to another node, that order rotates
     /// by one.
-    pub fn puller_of(&self, layout: &Layout, id: &PullId) -> Arc<Peer> {
+    pub(crate) fn puller_of(&self, layout: &Layout, id: &PullId) -> Arc<Peer> {
         let set = layout.set_in(&id.bucket, partition_of_exact(&layout.state, &id.bucket));
         let others = layout.peers.iter().filter(|peer| set.peers.iter().all(|it| it.id != peer.id));
         let mut nodes: Vec<&Arc<Peer>> = set.peers.iter().chain(others).collect();
@@ -106,7 +106,7 @@ impl Links {
     }
 
     /// Whether the notes of all pulls of a bucket pass a test. True for a bucket that is not shared.
-    pub fn all_notes(
+    pub(crate) fn all_notes(
         &self,
         layout: &Layout,
         bucket: &Bucket,
@@ -116,7 +116,7 @@ impl Links {
     }
 
     /// Whether this site has all writes to a bucket that the other sites had acknowledged `age_ms` ago.
-    pub fn has_pulled_until(&self, layout: &Layout, bucket: &Bucket, age_ms: u64) -> bool {
+    pub(crate) fn has_pulled_until(&self, layout: &Layout, bucket: &Bucket, age_ms: u64) -> bool {
         self.all_notes(layout, bucket, |note| {
             note.behind_ms.is_some_and(|behind_ms| behind_ms <= age_ms)
         })
@@ -124,7 +124,7 @@ impl Links {
 
     /// Whether all pulls of a bucket get pages, even if they can't store all records. Only then is it worth asking the
     /// other sites to confirm a purge, and only then would their rollback be noticed.
-    pub fn may_purge(&self, layout: &Layout, bucket: &Bucket) -> bool {
+    pub(crate) fn may_purge(&self, layout: &Layout, bucket: &Bucket) -> bool {
         let gets_pages = |pull: &Pull<'_>| match self.notes.get(&pull.id) {
             note if note.is_failing() => self.notes.link(&pull.id).contact == Contact::Open,
             note => note.trouble.is_none() && !note.is_copying(),
@@ -135,7 +135,12 @@ impl Links {
     }
 
     /// The pull of a bucket from a cluster; `None` if the two don't share it.
-    pub fn pull_of(&self, layout: &Layout, bucket: &Bucket, cluster: ClusterId) -> Option<PullId> {
+    pub(crate) fn pull_of(
+        &self,
+        layout: &Layout,
+        bucket: &Bucket,
+        cluster: ClusterId,
+    ) -> Option<PullId> {
         self.pulls_of(layout, bucket)
             .into_iter()
             .map(|pull| pull.id)
@@ -143,12 +148,12 @@ impl Links {
     }
 
     /// The last position that a pull has got from its site.
-    pub fn seen(&self, id: &PullId) -> Option<String> {
+    pub(crate) fn seen(&self, id: &PullId) -> Option<String> {
         self.notes.link(id).seen.or_else(|| self.notes.get(id).position(0))
     }
 
     /// Whether a bucket has yet to rejoin its sites in this era. Until then no record of it passes in either direction.
-    pub fn is_rejoining(&self, layout: &Layout, bucket: &Bucket) -> bool {
+    pub(crate) fn is_rejoining(&self, layout: &Layout, bucket: &Bucket) -> bool {
         self.shared_era(layout, bucket) < Some(layout.state.features.site_history().era)
     }
 
@@ -161,7 +166,7 @@ impl Links {
     }
 
     /// Calls a site, trying its URLs in turn. A stop of this node cancels the call.
-    pub async fn ask(
+    pub(crate) async fn ask(
         &self,
         layout: &Layout,
         site: &Site,
@@ -172,7 +177,7 @@ impl Links {
     }
 
     /// Like [`Self::ask`], in order to check this site's own records. A site responds to that even after its rollback.
-    pub async fn ask_for_check(
+    pub(crate) async fn ask_for_check(
         &self,
         layout: &Layout,
         site: &Site,
@@ -255,7 +260,7 @@ impl Links {
     }
 
     /// For each key, whether every replica at every other site holds a record that matches its `ExpectedRecord`.
-    pub async fn held_elsewhere(
+    pub(crate) async fn held_elsewhere(
         &self,
         layout: &Layout,
         bucket: &Bucket,

@@ -44,23 +44,23 @@ struct KnownNotes {
     links: BTreeMap<LinkId, Dated<LinkNote>>,
 }
 
-pub struct PullNotes {
+pub(crate) struct PullNotes {
     parts: CoreParts,
     known: Mutex<KnownNotes>,
 }
 
 impl PullNotes {
-    pub fn new(parts: &CoreParts) -> Self {
+    pub(crate) fn new(parts: &CoreParts) -> Self {
         Self { parts: parts.clone(), known: Mutex::default() }
     }
 
     /// A pull's progress note, with its durations advanced to now.
-    pub fn get(&self, id: &PullId) -> PullNote {
+    pub(crate) fn get(&self, id: &PullId) -> PullNote {
         self.known.lock().pulls.get(id).map(|dated| self.present_pull(dated)).unwrap_or_default()
     }
 
     /// The note of a pull's link, with its durations advanced to now.
-    pub fn link(&self, id: &PullId) -> LinkNote {
+    pub(crate) fn link(&self, id: &PullId) -> LinkNote {
         self.known
             .lock()
             .links
@@ -69,7 +69,7 @@ impl PullNotes {
             .unwrap_or_default()
     }
 
-    pub fn all(&self) -> AllNotes {
+    pub(crate) fn all(&self) -> AllNotes {
         let KnownNotes { pulls, links } = &*self.known.lock();
         AllNotes {
             pulls: pulls.iter().map(|(id, it)| (id.clone(), self.present_pull(it))).collect(),
@@ -79,7 +79,7 @@ impl PullNotes {
 
     /// Stores a progress note unless a newer one is known. `at` is the monotonic time at which its durations were
     /// measured.
-    pub fn offer(&self, id: PullId, note: PullNote, at: Duration) {
+    pub(crate) fn offer(&self, id: PullId, note: PullNote, at: Duration) {
         let pulls = &mut self.known.lock().pulls;
         if pulls.get(&id).is_none_or(|known| note.is_newer_than(&known.note)) {
             pulls.insert(id, Dated { note, at });
@@ -87,14 +87,14 @@ impl PullNotes {
     }
 
     /// Changes the note of a pull's link. Only its puller may do that.
-    pub fn change_link(&self, id: &PullId, change: impl FnOnce(&mut LinkNote)) {
+    pub(crate) fn change_link(&self, id: &PullId, change: impl FnOnce(&mut LinkNote)) {
         let mut note = LinkNote { age_ms: 0, ..self.link(id) };
         change(&mut note);
         self.known.lock().links.insert(id.link(), Dated { note, at: self.now() });
     }
 
     /// Forgets all pulls except these.
-    pub fn retain(&self, needed: &BTreeSet<PullId>) {
+    pub(crate) fn retain(&self, needed: &BTreeSet<PullId>) {
         let (known, links) =
             (&mut *self.known.lock(), BTreeSet::from_iter(needed.iter().map(PullId::link)));
         known.pulls.retain(|id, _| needed.contains(id));
@@ -102,7 +102,7 @@ impl PullNotes {
     }
 
     /// Takes the newer notes of another node, if it responds.
-    pub async fn learn_from(&self, layout: &Layout, peer: &Peer) {
+    pub(crate) async fn learn_from(&self, layout: &Layout, peer: &Peer) {
         let (asked_at, deadline) = (self.now(), Instant::now() + ASK_TIMEOUT);
         let call =
             self.parts.peers.call_until_stop(&layout.stamp, peer, Request::AllNotes, deadline);
@@ -112,7 +112,7 @@ impl PullNotes {
     }
 
     /// Reads the stored notes. Unreadable notes are skipped: at worst, all keys are compared again.
-    pub async fn load(&self) {
+    pub(crate) async fn load(&self) {
         let CoreParts { runtime, disk, .. } = &self.parts;
         let stored = disk.store.get(Space::Meta, MetaKey::PullNotes.to_bytes()).await;
         let stored = stored.ok().flatten().and_then(|bytes| decode(&bytes));
@@ -126,7 +126,7 @@ impl PullNotes {
 
     /// Stores the notes without an fsync. If a note is lost, the pull only repeats some work. A full disk stores them
     /// too, because it still purges.
-    pub async fn store(&self) {
+    pub(crate) async fn store(&self) {
         let CoreParts { runtime, disk, .. } = &self.parts;
         if !disk.has_reserve() {
             return;

@@ -25,25 +25,25 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A rollback that this node has noticed. It counts until its era ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct NoticedRollback {
+pub(crate) struct NoticedRollback {
     /// This site's era at the time. A node that has only missed the next era must not stop that one.
     pub era: u64,
     /// The era that the other site has seen.
     pub seen: u64,
 }
 
-pub struct Rollback {
+pub(crate) struct Rollback {
     parts: CoreParts,
     noticed: Mutex<Option<NoticedRollback>>,
 }
 
 impl Rollback {
-    pub fn new(parts: &CoreParts) -> Self {
+    pub(crate) fn new(parts: &CoreParts) -> Self {
         Self { parts: parts.clone(), noticed: Mutex::default() }
     }
 
     /// Whether this site has lost writes up to a position that another site has got from it, in any era.
-    pub async fn has_lost(&self, layout: &Layout, bucket: &Bucket, position: &str) -> bool {
+    pub(crate) async fn has_lost(&self, layout: &Layout, bucket: &Bucket, position: &str) -> bool {
         let (seen, text) = split_era(position);
         if seen > layout.state.features.site_history().era {
             return true;
@@ -53,7 +53,7 @@ impl Rollback {
     }
 
     /// Stops this node's sharing if the position shows a rollback that no rejoin has ended.
-    pub async fn check(&self, layout: &Layout, bucket: &Bucket, position: Option<&str>) {
+    pub(crate) async fn check(&self, layout: &Layout, bucket: &Bucket, position: Option<&str>) {
         let Some(position) = position else { return };
         let (era, seen) = (layout.state.features.site_history().era, split_era(position).0);
         if seen < era
@@ -70,19 +70,19 @@ impl Rollback {
     }
 
     /// The rollback that this node has noticed in the present era.
-    pub fn noticed(&self, layout: &Layout) -> Option<NoticedRollback> {
+    pub(crate) fn noticed(&self, layout: &Layout) -> Option<NoticedRollback> {
         self.noticed
             .lock()
             .filter(|noticed| noticed.era >= layout.state.features.site_history().era)
     }
 
     /// Forgets a noticed rollback, once no bucket is shared.
-    pub fn forget(&self) {
+    pub(crate) fn forget(&self) {
         *self.noticed.lock() = None;
     }
 
     /// Whether all sharing is stopped until an operator lets this site rejoin.
-    pub fn is_halted(&self, layout: &Layout) -> bool {
+    pub(crate) fn is_halted(&self, layout: &Layout) -> bool {
         layout.state.features.site_history().halt.is_some() || self.noticed(layout).is_some()
     }
 

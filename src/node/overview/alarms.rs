@@ -39,7 +39,7 @@ const REPORTED_FOR: Duration = Duration::from_hours(1);
 type Reported = BTreeMap<&'static str, (u64, Option<Instant>)>;
 
 #[derive(Debug, Default)]
-pub struct Alarms {
+pub(super) struct Alarms {
     /// How often each kind was raised, and until when that is reported. `None` means no end.
     reported: Mutex<Reported>,
 }
@@ -47,7 +47,7 @@ pub struct Alarms {
 impl Alarms {
     /// Registers every kind in the metrics at startup: an alert rule can't see an increase of a series that did not
     /// exist.
-    pub fn new(metrics: &Metrics) -> Self {
+    pub(super) fn new(metrics: &Metrics) -> Self {
         for kind in KINDS.into_iter().chain(STANDING_ALARMS) {
             metrics.alarms(kind);
         }
@@ -55,12 +55,12 @@ impl Alarms {
     }
 
     /// The kinds that were raised lately.
-    pub fn lately(&self, metrics: &Metrics) -> Vec<String> {
+    pub(super) fn lately(&self, metrics: &Metrics) -> Vec<String> {
         still_reported(&mut self.reported.lock(), metrics)
     }
 
     /// Returns the kinds that were raised lately. They are no longer reported, until they are raised again.
-    pub fn acknowledge(&self, metrics: &Metrics) -> Vec<String> {
+    pub(super) fn acknowledge(&self, metrics: &Metrics) -> Vec<String> {
         let mut reported = self.reported.lock();
         let kinds = still_reported(&mut reported, metrics);
         reported.values_mut().for_each(|(_, until)| *until = Some(Instant::now()));

@@ -15,11 +15,11 @@ use starling_protocol::quorum::{Quorum, ReplicaIndex};
 use starling_types::{Level, NodeId, ReplicationFactor, VnodeId};
 
 /// The vnodes of each node that may lack acknowledged data.
-pub type Incomplete = BTreeMap<NodeId, VnodeSet>;
+pub(super) type Incomplete = BTreeMap<NodeId, VnodeSet>;
 
 /// The reasons why quorums can't fully rely on running nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Lacking {
+pub(super) struct Lacking {
     pub incomplete: Incomplete,
     /// Nodes whose disks take no writes.
     pub refusing: BTreeSet<NodeId>,
@@ -37,7 +37,7 @@ pub struct Lacking {
 type Cause = (StateStamp, Vec<bool>, Lacking);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Copies {
+pub(super) struct Copies {
     /// For each table in use, the live copies of its partitions.
     pub tables: Vec<CopiesView>,
     pub left: CopiesLeft,
@@ -47,11 +47,11 @@ pub struct Copies {
 
 /// Caches the numbers of live copies. They seldom change, and are slow to compute in a large ring.
 #[derive(Debug, Default)]
-pub struct Counted(Mutex<Option<(Cause, Arc<Copies>)>>);
+pub(super) struct Counted(Mutex<Option<(Cause, Arc<Copies>)>>);
 
 impl Counted {
     /// The current copies in a layout.
-    pub fn of(&self, layout: &Layout, lacking: Lacking) -> Arc<Copies> {
+    pub(super) fn of(&self, layout: &Layout, lacking: Lacking) -> Arc<Copies> {
         let up = layout.peers.iter().map(|peer| layout.is_up(peer)).collect();
         let cause = (layout.stamp, up, lacking);
         let mut last = self.0.lock();

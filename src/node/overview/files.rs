@@ -40,7 +40,7 @@ impl Overview {
     }
 
     /// Whether the files that this node has given up may hold keys that no replica has. `None` until that is known.
-    pub async fn may_have_lost_keys(&self) -> Option<bool> {
+    pub(crate) async fn may_have_lost_keys(&self) -> Option<bool> {
         let layout = self.layout.serving().ok()?;
         let own = self.own_status().ok()?;
         if own.lost_keys > 0 || !self.disk.directory().knows_other_replicas().await {
@@ -63,7 +63,7 @@ impl Overview {
     }
 
     /// The nodes that are down while damaged keys wait for the response of a replica.
-    pub async fn awaited_by_damaged_keys(&self, layout: &Arc<Layout>) -> Vec<NodeId> {
+    pub(crate) async fn awaited_by_damaged_keys(&self, layout: &Arc<Layout>) -> Vec<NodeId> {
         let down = layout.others().filter(|peer| !peer.is_up() && !peer.is_gone());
         let down: Vec<NodeId> = down.map(|peer| peer.id.clone()).collect();
         if down.is_empty() {

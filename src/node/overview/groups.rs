@@ -93,7 +93,7 @@ impl<'a> ReportedGroup<'a> {
     }
 
     /// Whether a node should hold the bucket, and lacks some of its writes or its vote, or can't tell yet.
-    pub fn is_behind(&self, node: &NodeId) -> bool {
+    pub(super) fn is_behind(&self, node: &NodeId) -> bool {
         let lags =
             |own: &MemberReport| self.reports.values().any(|it| it.lagging.contains(&own.id));
         let is_out = |it: &ExactTrouble| {
@@ -111,7 +111,7 @@ impl<'a> ReportedGroup<'a> {
     }
 
     /// Whether the other members can't take this node's place in a majority.
-    pub fn needs(&self, node: &NodeId, lacking: &Lacking) -> bool {
+    pub(super) fn needs(&self, node: &NodeId, lacking: &Lacking) -> bool {
         // Without space for its log, a member may neither catch up nor vote until it has got a larger disk.
         if lacking.refusing.contains(node) && self.is_behind(node) {
             return false;
@@ -134,7 +134,7 @@ impl<'a> ReportedGroup<'a> {
     }
 
     /// The facts for the verdict.
-    pub fn facts(&self, dead_links: &[(NodeId, NodeId)]) -> GroupFacts {
+    pub(super) fn facts(&self, dead_links: &[(NodeId, NodeId)]) -> GroupFacts {
         let has_majority = self.members.has_majority(|id| self.node_of(id).is_some());
         let voters = self.members.voter_sets().flatten();
         let peers = voters.filter_map(|id| peer_with(self.layout, id.disk()));

@@ -17,10 +17,14 @@ const STOPPED_AFTER_MS: u64 = 90_000;
 
 /// The last report on each bucket: when it came, and its age in ms.
 #[derive(Default)]
-pub struct HistoryReports(Mutex<BTreeMap<Bucket, (Instant, u64)>>);
+pub(crate) struct HistoryReports(Mutex<BTreeMap<Bucket, (Instant, u64)>>);
 
 impl HistoryReports {
-    pub fn note(&self, ages_ms: BTreeMap<Bucket, u64>, is_watched: impl Fn(&Bucket) -> bool) {
+    pub(crate) fn note(
+        &self,
+        ages_ms: BTreeMap<Bucket, u64>,
+        is_watched: impl Fn(&Bucket) -> bool,
+    ) {
         let mut reports = self.0.lock();
         reports.extend(ages_ms.into_iter().map(|(bucket, ms)| (bucket, (Instant::now(), ms))));
         reports.retain(|bucket, _| is_watched(bucket));

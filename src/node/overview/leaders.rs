@@ -17,7 +17,7 @@ impl Overview {
     ///
     /// An idle group notices that its leader has died only at the next request. So a group that could elect a leader
     /// gets a read first. Other groups stay asleep.
-    pub async fn group(&self, bucket: &Bucket) -> Option<GroupView> {
+    pub(crate) async fn group(&self, bucket: &Bucket) -> Option<GroupView> {
         let view = self.exact.group_view(bucket).await?;
         if view.leader.is_none() && most_voters_are_up(&view) && self.serves_a_read(bucket).await {
             return self.exact.group_view(bucket).await;

@@ -54,7 +54,7 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 /// ports again. After this time it may have died.
 const STARTING_MEMORY: Duration = Duration::from_secs(5);
 
-pub struct Overview {
+pub(crate) struct Overview {
     pub histories: histories::HistoryReports,
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -138,7 +138,7 @@ impl Overview {
 
     /// Whether this node sees no majority of the nodes, and no quorum of most partitions. Both conditions are needed:
     /// if only some partitions lack a quorum, clients would gain nothing by switching to another node.
-    pub fn reaches_no_quorum(&self, layout: &Layout) -> bool {
+    pub(crate) fn reaches_no_quorum(&self, layout: &Layout) -> bool {
         let down = layout.others().filter(|peer| !peer.is_up()).count();
         if 2 * down < layout.peers.len() {
             return false;

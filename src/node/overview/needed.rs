@@ -25,7 +25,7 @@ const DEATH_NOTICED_WITHIN: Duration = Duration::from_secs(10);
 
 /// How much a node delays the requests that need it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Slowness {
+pub(super) enum Slowness {
     Slow,
     /// Requests may time out.
     Stalled,
@@ -48,7 +48,7 @@ impl Slowness {
 
 impl Lacking {
     /// Whether `other` can take the place of `node` in a read quorum.
-    pub fn stands_in_for_reads(&self, other: &NodeId, node: &NodeId) -> bool {
+    pub(super) fn stands_in_for_reads(&self, other: &NodeId, node: &NodeId) -> bool {
         // The node that fell behind later has the writes that the other one has missed.
         self.keeps_up(other, node)
             && (!self.damaged.contains(other) || self.damaged.contains(node))
@@ -56,7 +56,7 @@ impl Lacking {
     }
 
     /// Whether `other` can take the place of `node` in a write quorum.
-    pub fn stands_in_for_writes(&self, other: &NodeId, node: &NodeId) -> bool {
+    pub(super) fn stands_in_for_writes(&self, other: &NodeId, node: &NodeId) -> bool {
         self.keeps_up(other, node)
             && (!self.refusing.contains(other) || self.refusing.contains(node))
     }
@@ -153,12 +153,12 @@ pub(super) struct StopRule<'a> {
 }
 
 impl<'a> StopRule<'a> {
-    pub fn new(look: &'a Look<'a>, lacking: &'a Lacking, copies: &'a Copies) -> Self {
+    pub(super) fn new(look: &'a Look<'a>, lacking: &'a Lacking, copies: &'a Copies) -> Self {
         let stopping = look.those(|status| status.stop == Some(StopStage::Stopping));
         Self { look, lacking, copies, dead_links: look.dead_links(), stopping }
     }
 
-    pub fn may_stop(&self, node: &NodeId) -> bool {
+    pub(super) fn may_stop(&self, node: &NodeId) -> bool {
         let is_needed = self.copies.left.without_quorum > 0
             || self.copies.needed.contains(node)
             || self.look.groups.iter().any(|group| group.needs(node, self.lacking))
@@ -169,7 +169,7 @@ impl<'a> StopRule<'a> {
     }
 
     /// Names another node that is stopping, silent, beyond repair, or slower than this one.
-    pub fn unreliable_beside(&self, node: &NodeId) -> Option<String> {
+    pub(super) fn unreliable_beside(&self, node: &NodeId) -> Option<String> {
         if let Some(other) = self.stopping.iter().find(|other| *other != node) {
             return Some(format!("{other} is stopping"));
         }

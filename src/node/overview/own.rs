@@ -25,7 +25,7 @@ const DEAD_LINK_AFTER: Duration = Duration::from_secs(3);
 
 impl Overview {
     /// This node's status. Computed at most once a second.
-    pub fn own_status(&self) -> Result<Status, Refusal> {
+    pub(crate) fn own_status(&self) -> Result<Status, Refusal> {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         let cached = self.own.lock().clone().filter(|(at, _)| at.elapsed() < MEMORY);
         let (_, status) = cached.unwrap_or_else(|| {
@@ -40,7 +40,7 @@ impl Overview {
     }
 
     /// Responds to a peer's status request, if this node is still starting.
-    pub fn status_while_starting(&self, envelope: &Envelope) -> Option<Box<Status>> {
+    pub(crate) fn status_while_starting(&self, envelope: &Envelope) -> Option<Box<Status>> {
         let is_meant = || envelope.to == Some(self.runtime.opened.identity.incarnation);
         if !matches!(envelope.request, Request::Status) || !is_meant() {
             return None;
@@ -52,7 +52,7 @@ impl Overview {
     }
 
     /// Stops reporting the alarms that were raised so far, and returns their kinds.
-    pub fn acknowledge_alarms(&self) -> Vec<String> {
+    pub(crate) fn acknowledge_alarms(&self) -> Vec<String> {
         let kinds = self.alarms.acknowledge(&self.runtime.metrics);
         *self.own.lock() = None;
         if kinds.iter().any(|kind| LASTING_ALARMS.contains(&kind.as_str())) {

@@ -28,7 +28,7 @@ pub(super) struct RequestedStop {
 
 impl Overview {
     /// Announces this node's stop. If the stop has to wait, withdraws the announcement and returns the reason.
-    pub async fn claim_stop(&self, unready: Option<String>) -> Option<String> {
+    pub(crate) async fn claim_stop(&self, unready: Option<String>) -> Option<String> {
         let requested_at = self.announce_stop(StopStage::Stopping);
         let reason = self.why_stop_waits(unready, requested_at).await?;
         self.announce_stop(StopStage::Waiting);
@@ -37,7 +37,7 @@ impl Overview {
     }
 
     /// Sets the stage that peers see. Returns the time when the stop was first requested.
-    pub fn announce_stop(&self, stage: StopStage) -> Instant {
+    pub(crate) fn announce_stop(&self, stage: StopStage) -> Instant {
         let mut stop = self.stop.lock();
         let at = stop.map_or_else(Instant::now, |stop| stop.at);
         *stop = Some(RequestedStop { at, stage });

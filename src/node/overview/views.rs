@@ -20,7 +20,7 @@ impl Overview {
     ///
     /// # Errors
     /// [`OperationError::NotReady`].
-    pub async fn cluster_view(
+    pub(crate) async fn cluster_view(
         &self,
         unready: Option<String>,
     ) -> Result<ClusterView, OperationError> {
@@ -66,7 +66,7 @@ impl Overview {
     ///
     /// # Errors
     /// [`OperationError::NotReady`].
-    pub async fn repair_view(&self, own: RepairView) -> Result<RepairView, OperationError> {
+    pub(crate) async fn repair_view(&self, own: RepairView) -> Result<RepairView, OperationError> {
         let layout = self.layout.coordinating()?;
         self.ask_all(&layout).await;
         let nodes = self.all_reported(&layout).into_iter().map(|(node, reported)| NodeRepairView {
@@ -84,7 +84,7 @@ impl Overview {
     ///
     /// # Errors
     /// [`OperationError::NotReady`].
-    pub async fn tasks_of(
+    pub(crate) async fn tasks_of(
         &self,
         node: &NodeId,
     ) -> Result<Option<TasksView<String>>, OperationError> {

@@ -31,7 +31,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// The parameters shared by all calls of one operation.
 #[derive(Clone, Debug)]
-pub struct CallOptions {
+pub(crate) struct CallOptions {
     /// The cluster state that the operation belongs to.
     pub at: StateStamp,
     pub deadline: Instant,
@@ -41,7 +41,7 @@ pub struct CallOptions {
 
 /// The action that a node takes with a decided state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StateOrder {
+pub(crate) enum StateOrder {
     /// Store it.
     Keep,
     /// Store and adopt it.
@@ -49,7 +49,7 @@ pub enum StateOrder {
 }
 
 /// A request on its way to an address.
-pub struct Outgoing {
+pub(crate) struct Outgoing {
     /// The intended receiver's data directory, if known.
     pub to: Option<DataIncarnation>,
     /// Overrides the sender's data directory in the envelope.
@@ -64,7 +64,7 @@ pub struct Outgoing {
 
 impl Outgoing {
     /// A message about the cluster itself, to whichever node answers.
-    pub fn control(request: Request, deadline: Instant) -> Self {
+    pub(crate) fn control(request: Request, deadline: Instant) -> Self {
         let lane = Lane::Control;
         let (to, speaks_for, request_id, trace) = (None, None, None, None);
         Self { to, speaks_for, lane, request, deadline, request_id, trace }
@@ -73,7 +73,7 @@ impl Outgoing {
 
 /// Why a call to a peer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PeerFailure {
+pub(crate) enum PeerFailure {
     /// The transport delivered no response.
     #[error(transparent)]
     Transport(#[from] CallError),
@@ -88,7 +88,7 @@ pub enum PeerFailure {
 
 impl PeerFailure {
     /// The outcome to report for the replica.
-    pub fn outcome(&self) -> ReplicaOutcome {
+    pub(crate) fn outcome(&self) -> ReplicaOutcome {
         match self {
             Self::Transport(CallError::NotSent(_)) => ReplicaOutcome::NotSent,
             Self::Transport(CallError::TimedOut) => ReplicaOutcome::Timeout,
@@ -105,7 +105,7 @@ impl PeerFailure {
     }
 
     /// Whether the request was provably not begun, so that another replica may be asked.
-    pub fn is_unbegun(&self) -> bool {
+    pub(crate) fn is_unbegun(&self) -> bool {
         match self {
             Self::Transport(error) => error.is_not_sent(),
             Self::Refused(refusal) => !matches!(refusal, Refusal::StoreFailed | Refusal::Repeated),
@@ -114,7 +114,7 @@ impl PeerFailure {
     }
 
     /// Whether there was no connection to send anything on.
-    pub fn is_out_of_reach(&self) -> bool {
+    pub(crate) fn is_out_of_reach(&self) -> bool {
         use NotSentReason::{BreakerOpen, NoCommonVersion, Unproven, Unreachable, Unresolved};
         matches!(
             self,
@@ -134,13 +134,13 @@ impl PeerFailure {
     }
 
     /// Whether the peer is running, but its release is incompatible.
-    pub fn is_for_version(&self) -> bool {
+    pub(crate) fn is_for_version(&self) -> bool {
         matches!(self, Self::Transport(CallError::NotSent(NotSentReason::NoCommonVersion)))
             || self.asked_version().is_some()
     }
 
     /// Whether the peer is running, but one side lacks the credentials that the other requires.
-    pub const fn is_for_credentials(&self) -> bool {
+    pub(crate) const fn is_for_credentials(&self) -> bool {
         matches!(
             self,
             Self::Transport(CallError::NotSent(NotSentReason::Unproven))
@@ -149,7 +149,7 @@ impl PeerFailure {
     }
 
     /// The metric's label.
-    pub fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Transport(CallError::NotSent(_)) => "not-sent",
             Self::Transport(CallError::TimedOut) => "timeout",
@@ -162,12 +162,12 @@ impl PeerFailure {
 
 impl Peers {
     /// Makes the transport close and reject connections whose certificates the state has revoked.
-    pub fn refuse_revoked(&self, state: &ClusterState) {
+    pub(crate) fn refuse_revoked(&self, state: &ClusterState) {
         self.transport.refuse(state.features.revoked().into_keys().collect());
     }
 
     /// Like [`Self::call`], but cancelled when this node stops, because the stop waits for background work.
-    pub async fn call_until_stop(
+    pub(crate) async fn call_until_stop(
         self: &Arc<Self>,
         at: &StateStamp,
         peer: &Peer,
@@ -189,7 +189,7 @@ impl Peers {
     /// The request is valid in the epoch `at`. If the peer does not know that epoch, this node sends it the cluster
     /// state and repeats the request, unless it may have a forwarded write. If the peer has a later epoch, this
     /// node tries to adopt the peer's state, and then returns [`Refusal::StaleEpoch`].
-    pub async fn call(
+    pub(crate) async fn call(
         self: &Arc<Self>,
         at: &StateStamp,
         peer: &Peer,
@@ -270,7 +270,7 @@ impl Peers {
 
     /// Sends a decided state to an address: its delta, and the whole state only if the receiver needs it. Returns
     /// whether the receiver has carried out the order.
-    pub async fn tell(
+    pub(crate) async fn tell(
         &self,
         address: &PeerAddress,
         decided: &StampedState,
@@ -300,7 +300,7 @@ impl Peers {
     /// Like [`Self::call`], for work that goes on across epochs. See [`CurrentLayout::in_ring_of`].
     ///
     /// [`CurrentLayout::in_ring_of`]: crate::layout::CurrentLayout::in_ring_of
-    pub async fn call_in_ring(
+    pub(crate) async fn call_in_ring(
         self: &Arc<Self>,
         begun: &Arc<Layout>,
         peer: &Peer,
@@ -314,7 +314,12 @@ impl Peers {
     }
 
     /// Adopts the state of a peer that is ahead. Waits for that until the deadline.
-    pub async fn catch_up(self: &Arc<Self>, at: &StateStamp, peer: &Peer, deadline: Instant) {
+    pub(crate) async fn catch_up(
+        self: &Arc<Self>,
+        at: &StateStamp,
+        peer: &Peer,
+        deadline: Instant,
+    ) {
         let epochs = self.layout.present.clone();
         let _one = tokio::select! {
         biased;
@@ -334,7 +339,7 @@ impl Peers {
     }
 
     /// Calls whichever node answers at an address.
-    pub async fn call_address(
+    pub(crate) async fn call_address(
         &self,
         address: &PeerAddress,
         outgoing: Outgoing,
@@ -344,7 +349,7 @@ impl Peers {
     }
 
     /// Like [`Peers::call_address`], but the timeout starts once the host name is resolved.
-    pub async fn call_once_found(
+    pub(crate) async fn call_once_found(
         &self,
         address: &PeerAddress,
         within: Duration,
@@ -471,7 +476,7 @@ impl Peers {
 }
 
 /// Makes a scope name exactly the clients' requests that a bundle is for.
-pub fn narrowed(scope: Scope, request: &Request) -> Scope {
+pub(crate) fn narrowed(scope: Scope, request: &Request) -> Scope {
     match request {
         Request::Bundle(bundle) if bundle.requests.iter().any(|it| it.request_id.is_some()) => {
             scope.of_requests(bundle.request_ids())
@@ -481,6 +486,6 @@ pub fn narrowed(scope: Scope, request: &Request) -> Scope {
 }
 
 /// The local deadline of an incoming request.
-pub fn deadline_of(envelope: &Envelope) -> Instant {
+pub(crate) fn deadline_of(envelope: &Envelope) -> Instant {
     Instant::now() + Duration::from_millis(u64::from(envelope.timeout_ms))
 }

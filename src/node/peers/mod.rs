@@ -1,9 +1,9 @@
 //! The other nodes: calls to them, and failure detection.
 
-pub mod calls;
-pub mod membership;
+pub(crate) mod calls;
+pub(crate) mod membership;
 mod proofs;
-pub mod starts;
+pub(crate) mod starts;
 mod versions;
 
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ use starling_storage::{BoxFuture, Store};
 use starling_types::NodeId;
 
 /// Adopts a peer's cluster state when a call shows that the peer has a later epoch.
-pub trait Learn: Send + Sync {
+pub(crate) trait Learn: Send + Sync {
     /// Asks the node at an address for its state, and adopts it.
     fn learn_from(
         self: Arc<Self>,
@@ -34,11 +34,11 @@ pub trait Learn: Send + Sync {
 }
 
 /// Answers the calls that this node makes to itself. They are not encoded, and they need no connection.
-pub trait ThisNode: Send + Sync {
+pub(crate) trait ThisNode: Send + Sync {
     fn answer(self: Arc<Self>, request: Request, terms: CallOptions) -> BoxFuture<'static, Reply>;
 }
 
-pub struct Peers {
+pub(crate) struct Peers {
     pub runtime: Arc<Runtime>,
     pub layout: Arc<CurrentLayout>,
     pub transport: Arc<dyn Transport>,
@@ -52,7 +52,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    pub fn new(
+    pub(crate) fn new(
         runtime: &Arc<Runtime>,
         layout: &Arc<CurrentLayout>,
         transport: Arc<dyn Transport>,
@@ -74,17 +74,17 @@ impl Peers {
     }
 
     /// Sets the component that adopts later cluster states. Call this once.
-    pub fn set_learner(&self, learner: Weak<dyn Learn>) {
+    pub(crate) fn set_learner(&self, learner: Weak<dyn Learn>) {
         drop(self.learner.set(learner));
     }
 
     /// Sets the handler for this node's calls to itself. Call this once.
-    pub fn set_this(&self, this: Weak<dyn ThisNode>) {
+    pub(crate) fn set_this(&self, this: Weak<dyn ThisNode>) {
         drop(self.this.set(this));
     }
 
     /// This node, if the peer is this node.
-    pub fn this_if(&self, peer: &Peer) -> Option<Arc<dyn ThisNode>> {
+    pub(crate) fn this_if(&self, peer: &Peer) -> Option<Arc<dyn ThisNode>> {
         let identity = &self.runtime.opened.identity;
         let is_this = peer.incarnation == identity.incarnation && peer.id == identity.node;
         self.this.get().filter(|_| is_this)?.upgrade()
@@ -95,7 +95,7 @@ impl Peers {
     }
 
     /// This node's self-description for greetings.
-    pub fn hello(&self) -> Hello {
+    pub(crate) fn hello(&self) -> Hello {
         let boot = &self.runtime.opened.boot;
         Hello {
             boot: boot.this.number,
@@ -107,13 +107,13 @@ impl Peers {
     }
 
     /// Whether a peer is up, reachable and responsive.
-    pub fn is_live(&self, peer: &Peer) -> bool {
+    pub(crate) fn is_live(&self, peer: &Peer) -> bool {
         let is_good = || peer.with_address(|it| self.transport.condition(it)) == Condition::Good;
         peer.is_up() && peer.latency.is_reachable(is_good)
     }
 
     /// Takes a notice that the peer itself has sent.
-    pub fn adopt_notice(&self, peer: &Peer, notice: HealthNotice) {
+    pub(crate) fn adopt_notice(&self, peer: &Peer, notice: HealthNotice) {
         self.runtime.generations.advance_if(|| peer.health.adopt(notice));
     }
 
@@ -137,7 +137,7 @@ impl Peers {
     ///
     /// A data directory copied from another cluster may come with that cluster's settings, but must not contact its
     /// nodes. So nodes outside the new cluster are left out. The result is empty if this node is the only member.
-    pub async fn named_places(&self) -> BTreeSet<PeerAddress> {
+    pub(crate) async fn named_places(&self) -> BTreeSet<PeerAddress> {
         let settings = &self.runtime.settings;
         let wanted = self.nodes_of_copy();
         if wanted.as_ref().is_some_and(|wanted| wanted.iter().all(|id| *id == settings.id)) {
@@ -166,7 +166,7 @@ impl Peers {
     }
 
     /// Ends the reconnect backoff, so that a restarted peer is reachable at once.
-    pub fn heard_from(&self, node: &NodeId) {
+    pub(crate) fn heard_from(&self, node: &NodeId) {
         let layout = self.layout.get();
         if let Some(peer) = layout.as_ref().and_then(|layout| layout.peer(node)) {
             self.transport.heard_from(&peer.address());

@@ -34,7 +34,7 @@ const GREETED_LATELY: Duration = Duration::from_secs(4);
 
 /// The result of registering the boot that a peer announces in a greeting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Registration {
+pub(crate) enum Registration {
     /// The start was registered before.
     Known,
     /// The start is registered now.
@@ -76,7 +76,7 @@ impl KnownStart {
     }
 }
 
-pub struct Starts {
+pub(crate) struct Starts {
     runtime: Arc<Runtime>,
     store: Arc<dyn Store>,
     known: Mutex<BTreeMap<DataIncarnation, KnownStart>>,
@@ -88,7 +88,7 @@ pub struct Starts {
 }
 
 impl Starts {
-    pub fn new(runtime: &Arc<Runtime>, store: Arc<dyn Store>) -> Self {
+    pub(crate) fn new(runtime: &Arc<Runtime>, store: Arc<dyn Store>) -> Self {
         let notes = runtime.opened.peers.iter().cloned();
         Self {
             runtime: Arc::clone(runtime),
@@ -102,7 +102,7 @@ impl Starts {
     }
 
     /// Applies a new layout: updates the addresses of peers that have moved.
-    pub fn follow(&self, layout: &Layout) {
+    pub(crate) fn follow(&self, layout: &Layout) {
         let known = self.known.lock();
         for peer in layout.others() {
             if let Some(address) =
@@ -114,7 +114,7 @@ impl Starts {
     }
 
     /// This node's current boot and its disk position.
-    pub fn own_mark(&self) -> Mark {
+    pub(crate) fn own_mark(&self) -> Mark {
         let untold = self.untold.lock();
         let synced = self.store.synced_sequence();
         let position = if untold.contains(&synced) { *untold.start() } else { synced };
@@ -122,14 +122,14 @@ impl Starts {
     }
 
     /// See [`lacks_unnoticed`].
-    pub fn lacks_here(&self, seen: Witness) -> Option<bool> {
+    pub(crate) fn lacks_here(&self, seen: Witness) -> Option<bool> {
         let Lineage { ends, restored, .. } = &self.runtime.opened.lineage;
         lacks_unnoticed(ends, *restored, self.own_mark().to_witness(), seen)
     }
 
     /// Like [`Self::lacks_here`], for a peer as of its last greeting. Also `None` until the two have greeted, and while
     /// the peer is known to be behind.
-    pub fn lacks_at(&self, peer: &Peer, seen: Witness) -> Option<bool> {
+    pub(crate) fn lacks_at(&self, peer: &Peer, seen: Witness) -> Option<bool> {
         self.with(peer.incarnation, |KnownStart { note, greeted, .. }| {
             let (_, report) = greeted.as_ref().filter(|_| !note.is_lacking)?;
             lacks_unnoticed(&report.ends, report.restored, note.mark.to_witness(), seen)
@@ -137,7 +137,7 @@ impl Starts {
     }
 
     /// Keeps the next write to the store from advancing this node's reported disk position.
-    pub fn hide_next_change(&self) {
+    pub(crate) fn hide_next_change(&self) {
         let mut untold = self.untold.lock();
         let synced = self.store.synced_sequence();
         let first = if untold.contains(&synced) { *untold.start() } else { synced };
@@ -146,7 +146,7 @@ impl Starts {
 
     /// Whether to accept a message, given its sender's boot and disk position. If so, records the position. Otherwise
     /// schedules a greeting, which tells the peer why it was refused.
-    pub fn admit(&self, from: DataIncarnation, mark: Option<Mark>) -> bool {
+    pub(crate) fn admit(&self, from: DataIncarnation, mark: Option<Mark>) -> bool {
         let Some(mark) = mark else { return true };
         let mut all = self.known.lock();
         let Some(known) = all.get_mut(&from) else { return true };
@@ -166,7 +166,7 @@ impl Starts {
     }
 
     /// Schedules a greeting of a peer.
-    pub fn doubt(&self, peer: DataIncarnation) {
+    pub(crate) fn doubt(&self, peer: DataIncarnation) {
         let was_doubted = self.with(peer, |known| std::mem::replace(&mut known.is_doubted, true));
         if was_doubted == Some(false) {
             self.greeting_due.notify_one();
@@ -174,13 +174,18 @@ impl Starts {
     }
 
     /// Whether a greeting of a peer was scheduled since the last call.
-    pub fn take_doubt(&self, peer: &Peer) -> bool {
+    pub(crate) fn take_doubt(&self, peer: &Peer) -> bool {
         self.with(peer.incarnation, |known| std::mem::take(&mut known.is_doubted)) == Some(true)
     }
 
     /// Registers the start that a peer announces, and checks whether the peer's data directory has lost writes. Both
     /// happen under one lock, so that no message of an earlier start can be admitted after the check.
-    pub fn register(&self, peer: &Peer, hello: &Hello, report: &StartReport) -> Registration {
+    pub(crate) fn register(
+        &self,
+        peer: &Peer,
+        hello: &Hello,
+        report: &StartReport,
+    ) -> Registration {
         let start = hello.start();
         let mut all = self.known.lock();
         let is_first = !all.contains_key(&peer.incarnation);
@@ -209,7 +214,7 @@ impl Starts {
 
     /// The peer's previous boot, if this node can vouch for it. This process must have heard from
     /// that boot itself. Stored data is not enough, because this node's disk may have been restored too.
-    pub fn confirmed_start(&self, peer: &Peer) -> Option<PastBoot> {
+    pub(crate) fn confirmed_start(&self, peer: &Peer) -> Option<PastBoot> {
         let trusts_disk = self.runtime.instruments.has(PlantedBug::StopConfirmedFromDisk);
         self.with(peer.incarnation, |known| {
             known.note.before.filter(|_| trusts_disk || known.is_heard_before)
@@ -217,23 +222,23 @@ impl Starts {
     }
 
     /// The data that this node persists about a peer.
-    pub fn note_of(&self, peer: &Peer) -> Option<PeerNote> {
+    pub(crate) fn note_of(&self, peer: &Peer) -> Option<PeerNote> {
         self.with(peer.incarnation, |known| known.note.clone())
     }
 
     /// A peer's last known boot and disk position, and whether it has lost writes.
-    pub fn opinion_of(&self, peer: &Peer) -> Option<Opinion> {
+    pub(crate) fn opinion_of(&self, peer: &Peer) -> Option<Opinion> {
         let note = self.note_of(peer)?;
         Some(Opinion { mark: note.mark, is_lacking: note.is_lacking })
     }
 
     /// Edits the data that this node persists about a peer.
-    pub fn change_note(&self, peer: &Peer, change: impl FnOnce(&mut PeerNote)) {
+    pub(crate) fn change_note(&self, peer: &Peer, change: impl FnOnce(&mut PeerNote)) {
         self.with(peer.incarnation, |known| change(&mut known.note));
     }
 
     /// The data to persist about each peer. Forgets peers that are no longer in the layout.
-    pub fn notes(&self, layout: &Layout) -> Vec<PeerNote> {
+    pub(crate) fn notes(&self, layout: &Layout) -> Vec<PeerNote> {
         let listed = layout.state.nodes.iter().chain(layout.state.joining());
         let mut listed: Vec<DataIncarnation> = listed.map(|node| node.incarnation).collect();
         listed.sort_unstable();
@@ -244,7 +249,7 @@ impl Starts {
 
     /// Samples each peer's disk position, and raises the minimum that its messages must carry. Call this about once a
     /// second.
-    pub fn age_positions(&self) {
+    pub(crate) fn age_positions(&self) {
         // Allow extra time: on a slow network, a message with a large value arrives after later messages on other
         // lanes.
         let (now, age) = (Instant::now(), self.runtime.time_for_records(OVERTAKEN_FOR));
@@ -257,7 +262,7 @@ impl Starts {
     }
 
     /// Whether a peer is running on an outdated data directory.
-    pub fn is_behind(&self, peer: &Peer) -> bool {
+    pub(crate) fn is_behind(&self, peer: &Peer) -> bool {
         let is_behind = |known: &mut KnownStart| {
             known.recent_report().is_some_and(|report| report.is_behind || known.note.is_lacking)
         };
@@ -265,14 +270,14 @@ impl Starts {
     }
 
     /// The address that a peer has recently reported, if it differs from the one in use.
-    pub fn claimed_address(&self, peer: &Peer) -> Option<PeerAddress> {
+    pub(crate) fn claimed_address(&self, peer: &Peer) -> Option<PeerAddress> {
         let claimed =
             self.with(peer.incarnation, |known| known.recent_report()?.address.clone())?;
         claimed.filter(|claimed| *claimed != peer.address())
     }
 
     /// Where a node of a cluster state is reached now.
-    pub fn address_of(&self, node: &ClusterNode) -> Option<PeerAddress> {
+    pub(crate) fn address_of(&self, node: &ClusterNode) -> Option<PeerAddress> {
         let moved = self.with(node.incarnation, |known| known.note.address.clone()).flatten();
         moved.or_else(|| PeerAddress::new(&node.peer).ok())
     }

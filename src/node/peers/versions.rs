@@ -9,7 +9,7 @@ use starling_types::{MessageVersions, Release};
 
 impl Peers {
     /// The versions in which this node accepts messages.
-    pub fn accepted_versions(&self) -> MessageVersions {
+    pub(crate) fn accepted_versions(&self) -> MessageVersions {
         self.runtime.release.messages.at(self.layout.needed_level())
     }
 
@@ -35,18 +35,18 @@ impl Peers {
 
     /// Whether a call has failed because the node at the address runs a release that is too old. An old state from the
     /// previous release does not decode.
-    pub fn has_failed_for_age(&self, address: &PeerAddress, failure: &PeerFailure) -> bool {
+    pub(crate) fn has_failed_for_age(&self, address: &PeerAddress, failure: &PeerFailure) -> bool {
         failure.is_for_version()
             || (*failure == PeerFailure::WrongAnswer && self.runs_previous_release(address))
     }
 
     /// Whether the last connection to an address spoke the version of the previous release.
-    pub fn runs_previous_release(&self, address: &PeerAddress) -> bool {
+    pub(crate) fn runs_previous_release(&self, address: &PeerAddress) -> bool {
         self.transport.version(address) == Release::PREVIOUS.messages.newest()
     }
 
     /// Whether most nodes run releases that are incompatible with this node's.
-    pub fn is_alone_for_its_release(&self, layout: &Layout) -> bool {
+    pub(crate) fn is_alone_for_its_release(&self, layout: &Layout) -> bool {
         let is_foreign = |peer: &Peer| {
             let address = peer.address();
             self.transport.condition(&address) == Condition::Foreign

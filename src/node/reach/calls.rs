@@ -33,11 +33,11 @@ const USUAL_KEYS: usize = 32;
 const NEW_REPLICA_AFTER: Duration = Duration::from_millis(20);
 
 /// The result of a call.
-pub type Answered = Result<CallAnswer, PeerFailure>;
+pub(crate) type Answered = Result<CallAnswer, PeerFailure>;
 
 /// The response to a [`Question`].
 #[derive(Clone, Debug)]
-pub enum CallAnswer {
+pub(crate) enum CallAnswer {
     Key(KeyAnswer),
     Other(Answer),
 }
@@ -59,7 +59,7 @@ impl From<Answer> for CallAnswer {
 /// Calls in flight. Each has a tag, which is returned with its response.
 ///
 /// Open calls continue after this is dropped, so that the transport can detect a silent node.
-pub struct Calls<T: Send + 'static> {
+pub(crate) struct Calls<T: Send + 'static> {
     peers: Arc<Peers>,
     terms: CallOptions,
     /// How many keys the calls are about.
@@ -102,7 +102,7 @@ enum Packing {
 }
 
 /// A request for [`Calls`].
-pub enum Question {
+pub(crate) enum Question {
     Key(KeyRequest),
     /// With the client's request, if it is not the one of the calls.
     Other(Request, Option<RequestId>),
@@ -111,14 +111,14 @@ pub enum Question {
 impl Question {
     /// Names the client's request, if the calls are for several.
     #[must_use]
-    pub fn of(mut self, client: Option<&RequestId>) -> Self {
+    pub(crate) fn of(mut self, client: Option<&RequestId>) -> Self {
         let (Self::Key(KeyRequest { request_id, .. }) | Self::Other(_, request_id)) = &mut self;
         *request_id = client.cloned();
         self
     }
 
     /// Asks a replica to merge a record.
-    pub fn merge(
+    pub(crate) fn merge(
         (set, replica): (&ReplicaSet, ReplicaIndex),
         path: KeyPath,
         record: Carried,
@@ -180,7 +180,7 @@ impl From<Request> for Question {
 
 impl<T: Send + 'static> Calls<T> {
     /// Creates an empty set of calls about `keys` keys.
-    pub fn new(peers: &Arc<Peers>, terms: CallOptions, keys: usize) -> Self {
+    pub(crate) fn new(peers: &Arc<Peers>, terms: CallOptions, keys: usize) -> Self {
         Self {
             peers: Arc::clone(peers),
             terms,
@@ -192,7 +192,7 @@ impl<T: Send + 'static> Calls<T> {
     }
 
     /// Asks a node. The request is sent by [`Self::next`], together with other requests to that node.
-    pub fn ask(&mut self, peer: &Arc<Peer>, tag: T, question: impl Into<Question>) {
+    pub(crate) fn ask(&mut self, peer: &Arc<Peer>, tag: T, question: impl Into<Question>) {
         let question = question.into();
         let Some((packing, bytes)) = (self.keys > 1).then(|| question.packing()).flatten() else {
             return self.ask_alone(peer, tag, question);
@@ -218,14 +218,14 @@ impl<T: Send + 'static> Calls<T> {
     }
 
     /// Sends a request in a message of its own. Only then may it wait on the receiver for a turn or for memory.
-    pub fn ask_alone(&mut self, peer: &Arc<Peer>, tag: T, question: impl Into<Question>) {
+    pub(crate) fn ask_alone(&mut self, peer: &Arc<Peer>, tag: T, question: impl Into<Question>) {
         let (peers, peer, terms) = (Arc::clone(&self.peers), Arc::clone(peer), self.terms.clone());
         let question = question.into();
         self.run(tag, async move { question.ask_alone(&peers, &terms, &peer).await });
     }
 
     /// Sends a replica a record to merge.
-    pub fn give(
+    pub(crate) fn give(
         &mut self,
         to: (&ReplicaSet, ReplicaIndex),
         tag: T,
@@ -237,7 +237,7 @@ impl<T: Send + 'static> Calls<T> {
 
     /// Like [`Self::ask`]. A replica that a transition has just added may not serve yet, so it is asked again until the
     /// deadline.
-    pub fn ask_replica(
+    pub(crate) fn ask_replica(
         &mut self,
         (set, replica): (&ReplicaSet, ReplicaIndex),
         tag: T,
@@ -258,23 +258,23 @@ impl<T: Send + 'static> Calls<T> {
     }
 
     /// Whether a message to this node is yet to be sent, so that one more request costs little.
-    pub fn has_unsent(&self, peer: &Arc<Peer>) -> bool {
+    pub(crate) fn has_unsent(&self, peer: &Arc<Peer>) -> bool {
         self.unsent.iter().any(|message| Arc::ptr_eq(&message.peer, peer))
     }
 
     /// Runs `work` alongside the calls, and returns its result like a response.
-    pub fn run(&mut self, tag: T, work: impl Future<Output = Answered> + Send + 'static) {
+    pub(crate) fn run(&mut self, tag: T, work: impl Future<Output = Answered> + Send + 'static) {
         self.open.push(Box::pin(async move { Arrived::One(tag, work.await) }));
     }
 
     /// Whether every response was consumed.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.arrived.len() == 0 && self.unsent.is_empty() && self.open.is_empty()
     }
 
     /// The next response; `None` if no call is left. New requests are sent only after all responses of a message are
     /// consumed, so that follow-up requests share a message too.
-    pub async fn next(&mut self) -> Option<(T, Answered)> {
+    pub(crate) async fn next(&mut self) -> Option<(T, Answered)> {
         loop {
             if let Some(answer) = self.arrived.next() {
                 return Some(answer);
@@ -292,7 +292,7 @@ impl<T: Send + 'static> Calls<T> {
     }
 
     /// Like [`Self::next`], but also `None` if no answer has come by this time.
-    pub async fn next_until(&mut self, until: Instant) -> Option<(T, Answered)> {
+    pub(crate) async fn next_until(&mut self, until: Instant) -> Option<(T, Answered)> {
         match self.next_of_message() {
             Some(answer) => Some(answer),
             None => timeout_at(until, self.next()).await.ok().flatten(),
@@ -300,12 +300,12 @@ impl<T: Send + 'static> Calls<T> {
     }
 
     /// The next response in the message that arrived last.
-    pub fn next_of_message(&mut self) -> Option<(T, Answered)> {
+    pub(crate) fn next_of_message(&mut self) -> Option<(T, Answered)> {
         self.arrived.next()
     }
 
     /// Moves all calls to a background task, which runs until they end or the node stops.
-    pub fn finish_elsewhere(mut self, note: impl FnMut(T, Answered) + Send + 'static) {
+    pub(crate) fn finish_elsewhere(mut self, note: impl FnMut(T, Answered) + Send + 'static) {
         self.send();
         self.let_go(note);
     }

@@ -6,5 +6,5 @@
 mod calls;
 mod records;
 
-pub use self::calls::{Answered, CallAnswer, Calls, Question};
-pub use self::records::{Reach, RecordSource};
+pub(crate) use self::calls::{Answered, CallAnswer, Calls, Question};
+pub(crate) use self::records::{Reach, RecordSource};

@@ -28,7 +28,7 @@ const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The origin of records. It determines how they are refreshed if the receiver refuses their purge number.
 #[derive(Clone, Copy, Debug)]
-pub enum RecordSource {
+pub(crate) enum RecordSource {
     /// This vnode of this node. The records are read again.
     Replica(VnodeId),
     /// A hint. Its record stays valid: a purge deletes nothing until this node has confirmed that it keeps no hint.
@@ -39,21 +39,21 @@ pub enum RecordSource {
 
 /// Sends records to replicas, and fetches records from them.
 #[derive(Clone)]
-pub struct Reach {
+pub(crate) struct Reach {
     layout: Arc<CurrentLayout>,
     replica: Arc<Replica>,
     peers: Arc<Peers>,
 }
 
 impl Reach {
-    pub fn new(parts: &CoreParts) -> Self {
+    pub(crate) fn new(parts: &CoreParts) -> Self {
         let CoreParts { layout, replica, peers, .. } = parts.clone();
         Self { layout, replica, peers }
     }
 
     /// Has a node merge records into a vnode. Returns the records that the node took. Those that were purged meanwhile
     /// are missing.
-    pub async fn give(
+    pub(crate) async fn give(
         &self,
         at: &StateStamp,
         (peer, vnode): (&Peer, VnodeId),
@@ -98,7 +98,7 @@ impl Reach {
     }
 
     /// Refreshes records for a retry, after the vnode `to` has refused them and reported its purge number `number`.
-    pub async fn read_again(
+    pub(crate) async fn read_again(
         &self,
         source: RecordSource,
         to: VnodeId,
@@ -129,7 +129,7 @@ impl Reach {
     }
 
     /// Merges records that a holder has sent, in any epoch with the ring of `layout`. Returns each record's outcome.
-    pub async fn take_from_holder(
+    pub(crate) async fn take_from_holder(
         &self,
         layout: &Arc<Layout>,
         vnode: VnodeId,
@@ -147,7 +147,7 @@ impl Reach {
     }
 
     /// Asks a node that holds a vnode for some of its data, in any epoch with the ring of `layout`.
-    pub async fn ask_holder(
+    pub(crate) async fn ask_holder(
         &self,
         layout: &Arc<Layout>,
         peer: &Peer,
@@ -157,7 +157,7 @@ impl Reach {
     }
 
     /// Asks a holder whether each of these vnodes has the same root hash there.
-    pub async fn same_roots(
+    pub(crate) async fn same_roots(
         &self,
         layout: &Arc<Layout>,
         peer: &Peer,
@@ -171,14 +171,14 @@ impl Reach {
     }
 
     /// The deadline of a request that is sent to a vnode's holder now.
-    pub fn holder_deadline(&self) -> Instant {
+    pub(crate) fn holder_deadline(&self) -> Instant {
         Instant::now() + self.peers.runtime.time_for_records(HOLDER_TIMEOUT)
     }
 
     /// Whether records from a holder have to be fetched again, because the holder read them under a lower purge number
     /// than this node's. If so, first makes the holder adopt this node's number. The holder might not learn it
     /// otherwise, because the purge may have failed before reaching the holder.
-    pub async fn must_fetch_again(
+    pub(crate) async fn must_fetch_again(
         &self,
         layout: &Arc<Layout>,
         peer: &Peer,

@@ -30,7 +30,7 @@ const BYTES_BESIDE_A_PATH: usize = 40;
 
 impl Repair {
     /// Handles a peer's anti-entropy request.
-    pub async fn answer_exchange(
+    pub(crate) async fn answer_exchange(
         self: &Arc<Self>,
         at: &StateStamp,
         request: Request,

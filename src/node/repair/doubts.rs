@@ -50,7 +50,7 @@ fn held_vnodes(layout: &Layout) -> BTreeSet<VnodeId> {
     layout.own_vnodes().into_iter().chain(layout.next_vnodes()).collect()
 }
 
-pub struct Doubts {
+pub(crate) struct Doubts {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -61,23 +61,23 @@ pub struct Doubts {
 }
 
 impl Doubts {
-    pub fn new(parts: &CoreParts, ranges: Vec<Doubtful>) -> Self {
+    pub(crate) fn new(parts: &CoreParts, ranges: Vec<Doubtful>) -> Self {
         let CoreParts { runtime, layout, disk, replica, .. } = parts.clone();
         Self { runtime, layout, disk, replica, ranges, are_open: AtomicBool::new(false) }
     }
 
-    pub fn ranges(&self) -> &[Doubtful] {
+    pub(crate) fn ranges(&self) -> &[Doubtful] {
         &self.ranges
     }
 
     /// Whether no range was damaged.
-    pub fn are_none(&self) -> bool {
+    pub(crate) fn are_none(&self) -> bool {
         self.ranges.is_empty()
     }
 
     /// Rebuilds the indexes of the vnodes in which they may be damaged. Call this before the trees are read. After a
     /// crash, the store reports the same ranges again.
-    pub async fn rebuild_indexes(&self) -> Result<(), DirectoryError> {
+    pub(crate) async fn rebuild_indexes(&self) -> Result<(), DirectoryError> {
         let Some(layout) = self.layout.get().filter(|_| !self.are_none()) else { return Ok(()) };
         self.remove_returned(&layout).await?;
         let mut vnodes = self.replica.trees.known();
@@ -122,7 +122,7 @@ impl Doubts {
 
     /// Checks the doubtful ranges, and quarantines keys or marks vnodes as incomplete. Call this once the
     /// indexes are rebuilt, before the node serves.
-    pub async fn settle(&self) -> Result<(), DirectoryError> {
+    pub(crate) async fn settle(&self) -> Result<(), DirectoryError> {
         let layout = self.layout.get().expect("the layout is set before doubts are checked");
         for doubt in &self.ranges {
             let of_it = layout.own_vnodes().into_iter().filter(|vnode| concerns(doubt, *vnode));
@@ -163,7 +163,7 @@ impl Doubts {
     }
 
     /// Whether the store may forget which ranges are doubtful.
-    pub fn are_settled(&self) -> bool {
+    pub(crate) fn are_settled(&self) -> bool {
         !self.are_open.load(Ordering::SeqCst)
     }
 

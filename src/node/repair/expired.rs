@@ -42,7 +42,7 @@ const URGENT_EVERY: Duration = Duration::from_secs(10);
 
 /// Whether a disk that runs full shortens a bucket's grace period. A single replica has no second clock to check its own,
 /// so an operator needs the whole period to notice a wrong one. Readers of changes may lag behind.
-pub fn may_hurry(layout: &Layout, bucket: &Bucket) -> bool {
+pub(crate) fn may_hurry(layout: &Layout, bucket: &Bucket) -> bool {
     layout.state.features.feed(bucket).is_none() && layout.state.factor_of(bucket).get() >= 2
 }
 

@@ -29,17 +29,17 @@ use crate::replica::Disposal;
 use crate::replica::Replica;
 use crate::runtime::Runtime;
 
-pub use self::doubts::Doubts;
+pub(crate) use self::doubts::Doubts;
 use self::exchange::Comparing;
 use self::expired::Freeing;
-pub use self::expired::may_hurry;
-pub use self::progress::REPAIR_TASK;
+pub(crate) use self::expired::may_hurry;
+pub(crate) use self::progress::REPAIR_TASK;
 use self::proofs::Proofs;
 use self::purge::Purging;
 use self::scrub::Scrubbing;
 use self::turns::Turns;
 
-pub struct Repair {
+pub(crate) struct Repair {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -54,7 +54,7 @@ pub struct Repair {
 }
 
 impl Repair {
-    pub fn new(parts: &CoreParts, links: &Arc<Links>) -> Self {
+    pub(crate) fn new(parts: &CoreParts, links: &Arc<Links>) -> Self {
         let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
         Self {
             proofs: Proofs::new(&runtime, &layout, &replica.uncompared),
@@ -71,7 +71,7 @@ impl Repair {
     }
 
     /// Compares, scrubs and purges until the node stops.
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         self.runtime.run(Comparing::new(self));
         self.runtime.run(Scrubbing::new(self));
         self.runtime.run(Purging(Arc::clone(self)));

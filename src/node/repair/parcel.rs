@@ -36,12 +36,12 @@ const ROUNDS: usize = 256;
 const PUSHES: u32 = 3;
 
 /// One leaf of one vnode.
-pub type Leaf = (VnodeId, LeafIndex);
+pub(super) type Leaf = (VnodeId, LeafIndex);
 
 /// The leaves that are left to compare, each with the range of its encoded paths.
 type Open = VecDeque<(Leaf, KeyRange)>;
 
-pub struct Parcel<'a> {
+pub(super) struct Parcel<'a> {
     pub(super) repair: &'a Arc<Repair>,
     at: StateStamp,
     peer: &'a Arc<Peer>,
@@ -62,7 +62,7 @@ pub struct Parcel<'a> {
 }
 
 /// The result of a parcel.
-pub struct Delivered {
+pub(super) struct Delivered {
     /// The bytes of its last messages, for which nobody has rested yet.
     pub last_bytes: u64,
     pub done: Vec<VnodeId>,
@@ -71,7 +71,7 @@ pub struct Delivered {
 }
 
 impl<'a> Parcel<'a> {
-    pub fn new(
+    pub(super) fn new(
         repair: &'a Arc<Repair>,
         (at, peer): (StateStamp, &'a Arc<Peer>),
         pace: &'a Mutex<Pace>,
@@ -99,7 +99,7 @@ impl<'a> Parcel<'a> {
     ///
     /// # Errors
     /// The peer can't be asked.
-    pub async fn exchange(mut self, leaves: Vec<Leaf>) -> Result<Delivered, Failure> {
+    pub(super) async fn exchange(mut self, leaves: Vec<Leaf>) -> Result<Delivered, Failure> {
         let vnodes: BTreeSet<VnodeId> = leaves.iter().map(|(vnode, _)| *vnode).collect();
         let mut left: Open = leaves.into_iter().map(|leaf| (leaf, KeyRange::all())).collect();
         self.open_leaves = left.len();

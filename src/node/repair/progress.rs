@@ -12,7 +12,7 @@ use crate::runtime::runner::{Estimate, Report, RunningReport};
 use starling_types::NodeId;
 
 /// The name of the task that a node lists for each long repair.
-pub const REPAIR_TASK: &str = "repairing";
+pub(crate) const REPAIR_TASK: &str = "repairing";
 
 /// A repair is long if it is large, has moved this many records, or still moves some after this time. Writes in flight
 /// make replicas differ by far less.
@@ -22,7 +22,7 @@ const LONG: Duration = Duration::from_secs(30);
 /// The unit of progress is a billionth, because one vnode may take hours.
 const WHOLE: usize = 1_000_000_000;
 
-pub struct Progress {
+pub(super) struct Progress {
     repair: Arc<Repair>,
     peer: NodeId,
     begun: Instant,
@@ -38,7 +38,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    pub fn new(repair: &Arc<Repair>, peer: &NodeId) -> Self {
+    pub(super) fn new(repair: &Arc<Repair>, peer: &NodeId) -> Self {
         Self {
             repair: Arc::clone(repair),
             peer: peer.clone(),
@@ -52,7 +52,7 @@ impl Progress {
     }
 
     /// Reports the part of the present comparison that is done, from 0 to 1.
-    pub fn advance(&mut self, part: f64, comparing: &Report) {
+    pub(super) fn advance(&mut self, part: f64, comparing: &Report) {
         let (repair, peer) = (&self.repair, &self.peer);
         self.done = (1.0 - self.done_earlier).mul_add(part, self.done_earlier);
         let done = (self.done * WHOLE as f64) as usize;
@@ -73,7 +73,7 @@ impl Progress {
     }
 
     /// Keeps the report of a long repair for the next comparison. `None` if the repair is not long.
-    pub fn paused(mut self) -> Option<Self> {
+    pub(super) fn paused(mut self) -> Option<Self> {
         let what = format!("its turn to exchange records with {}", self.peer);
         self.task.as_ref()?.wait_for(what);
         (self.done_earlier, self.estimate) = (self.done, Estimate::default());

@@ -14,7 +14,7 @@ use crate::runtime::Runtime;
 use crate::view::PairView;
 use starling_types::{NodeId, VnodeId};
 
-pub struct Proofs {
+pub(crate) struct Proofs {
     runtime: Arc<Runtime>,
     current: Arc<CurrentLayout>,
     uncompared: Arc<Uncompared>,
@@ -39,7 +39,7 @@ struct Pair {
 }
 
 impl Proofs {
-    pub fn new(
+    pub(crate) fn new(
         runtime: &Arc<Runtime>,
         current: &Arc<CurrentLayout>,
         uncompared: &Arc<Uncompared>,
@@ -56,34 +56,34 @@ impl Proofs {
     }
 
     /// Whether a comparison with this node is due.
-    pub fn is_due(&self, node: &NodeId) -> bool {
+    pub(crate) fn is_due(&self, node: &NodeId) -> bool {
         self.lock().get(node).and_then(|pair| pair.due).is_none_or(|due| due <= Instant::now())
     }
 
     /// Whether an immediate comparison with a node was requested within this time.
-    pub fn was_requested_within(&self, node: &NodeId, time: Duration) -> bool {
+    pub(crate) fn was_requested_within(&self, node: &NodeId, time: Duration) -> bool {
         let requested = self.lock().get(node).and_then(|pair| pair.requested);
         requested.is_some_and(|requested| requested.elapsed() < time)
     }
 
     /// Sets the node that this one compares with from now on.
-    pub fn set_comparing(&self, node: Option<NodeId>) {
+    pub(crate) fn set_comparing(&self, node: Option<NodeId>) {
         *self.comparing.lock() = node;
     }
 
     /// Whether a comparison with `node` is running.
-    pub fn is_comparing_with(&self, node: &NodeId) -> bool {
+    pub(crate) fn is_comparing_with(&self, node: &NodeId) -> bool {
         let comparing = self.comparing.lock();
         comparing.as_ref() == Some(node)
     }
 
     /// Plans the next comparison.
-    pub fn plan(&self, node: &NodeId, due: Instant) {
+    pub(crate) fn plan(&self, node: &NodeId, due: Instant) {
         self.lock().entry(node.clone()).or_default().due = Some(due);
     }
 
     /// When the first comparison with any of these nodes is due.
-    pub fn next_due<'a>(&self, peers: impl Iterator<Item = &'a NodeId>) -> Option<Instant> {
+    pub(crate) fn next_due<'a>(&self, peers: impl Iterator<Item = &'a NodeId>) -> Option<Instant> {
         let pairs = self.lock();
         let due = |node| pairs.get(node).and_then(|pair| pair.due).unwrap_or_else(Instant::now);
         peers.map(due).min()
@@ -91,7 +91,7 @@ impl Proofs {
 
     /// Records that these vnodes were equal on both nodes at time `at`, or that all differences that existed at that
     /// time have since been exchanged.
-    pub fn proven(&self, node: &NodeId, vnodes: &[VnodeId], at: Instant) {
+    pub(crate) fn proven(&self, node: &NodeId, vnodes: &[VnodeId], at: Instant) {
         self.uncompared.compared(node, vnodes);
         let mut pairs = self.lock();
         let proofs = &mut pairs.entry(node.clone()).or_default().proofs;
@@ -103,7 +103,7 @@ impl Proofs {
 
     /// Follows a change of the layout. Vnodes that are no longer shared lose their proofs, and
     /// newly shared ones count as proven now.
-    pub fn follow(&self) {
+    pub(crate) fn follow(&self) {
         let Some(after) = self.current.get() else { return };
         let mut seen = self.seen.lock();
         let Some(before) = seen.replace(Arc::clone(&after)) else { return };
@@ -125,7 +125,7 @@ impl Proofs {
     }
 
     /// Counts what was exchanged with a node.
-    pub fn moved(&self, node: &NodeId, records: u64, bytes: u64) {
+    pub(crate) fn moved(&self, node: &NodeId, records: u64, bytes: u64) {
         let mut pairs = self.lock();
         let pair = pairs.entry(node.clone()).or_default();
         pair.records_repaired += records;
@@ -138,14 +138,14 @@ impl Proofs {
     }
 
     /// The age of the oldest proof among all vnodes that are shared with others.
-    pub fn debt(&self, layout: &Layout) -> Duration {
+    pub(crate) fn debt(&self, layout: &Layout) -> Duration {
         self.follow();
         let debts = layout.others().filter_map(|peer| self.oldest_proof(layout, peer));
         debts.map(|(_, age)| age).max().unwrap_or_default()
     }
 
     /// The repair status with each peer, for operators.
-    pub fn pairs(&self, layout: &Layout) -> Vec<PairView> {
+    pub(crate) fn pairs(&self, layout: &Layout) -> Vec<PairView> {
         self.follow();
         let view = |peer: &Arc<Peer>| {
             let (vnodes, age) = self.oldest_proof(layout, peer)?;

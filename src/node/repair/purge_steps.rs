@@ -76,7 +76,7 @@ impl Edit for DeleteHusk {
 
 impl Repair {
     /// Does or confirms one step of purging.
-    pub async fn answer_purge(
+    pub(crate) async fn answer_purge(
         self: &Arc<Self>,
         at: &StateStamp,
         vnode: VnodeId,

@@ -18,7 +18,7 @@ use starling_peer::messages::{Answer, Refusal, Request};
 use starling_types::NodeId;
 
 /// After this time, a comparison yields to others. Otherwise one that refills a node would block them for hours.
-pub const TURN: Duration = Duration::from_secs(60);
+pub(super) const TURN: Duration = Duration::from_secs(60);
 
 /// A comparison is large once it has moved these bytes of records, or those that the speed limit allows in a second.
 const LARGE_BYTES: u64 = 16 << 20;
@@ -28,12 +28,12 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 /// A comparison, by the node that has begun it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Comparison {
+pub(super) enum Comparison {
     OwnWith(NodeId),
     BegunBy(NodeId),
 }
 
-pub struct Turns {
+pub(super) struct Turns {
     bytes_per_second: u64,
     state: Mutex<State>,
 }
@@ -55,19 +55,19 @@ struct Queued {
 }
 
 impl Turns {
-    pub fn new(bytes_per_second: u64) -> Self {
+    pub(super) fn new(bytes_per_second: u64) -> Self {
         Self { bytes_per_second, state: Mutex::default() }
     }
 
     /// Forgets the comparisons with nodes that have left the cluster.
-    pub fn keep_only(&self, is_member: impl Fn(&NodeId) -> bool) {
+    pub(super) fn keep_only(&self, is_member: impl Fn(&NodeId) -> bool) {
         self.state
             .lock()
             .moved
             .retain(|(Comparison::OwnWith(id) | Comparison::BegunBy(id)), _| is_member(id));
     }
 
-    pub fn is_large(&self, comparison: &Comparison) -> bool {
+    pub(super) fn is_large(&self, comparison: &Comparison) -> bool {
         self.is_large_in(&self.state.lock(), comparison)
     }
 
@@ -80,7 +80,7 @@ impl Turns {
     }
 
     /// Checks that a request of this comparison may be sent or answered now. Returns the bytes of its records.
-    pub fn admit(&self, comparison: &Comparison, request: &Request) -> Result<u64, Refusal> {
+    pub(super) fn admit(&self, comparison: &Comparison, request: &Request) -> Result<u64, Refusal> {
         let state = &mut *self.state.lock();
         let now = Instant::now();
         state.queue.retain(|it| now <= it.due + PATIENCE);
@@ -117,7 +117,7 @@ impl Turns {
     }
 
     /// Counts the records of an answer, and those bytes of its request that [`Self::admit`] has returned.
-    pub fn count(&self, comparison: &Comparison, asked_bytes: u64, answer: &Answer) {
+    pub(super) fn count(&self, comparison: &Comparison, asked_bytes: u64, answer: &Answer) {
         let bytes = match answer {
             Answer::Keys(answers) => answers.iter().flatten().map(|it| bytes_of(&it.records)).sum(),
             _ => asked_bytes,

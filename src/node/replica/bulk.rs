@@ -33,7 +33,7 @@ const RECORD_OVERHEAD: usize = 400;
 const PRESENT: ScanLimit = ScanLimit { entries: 16_384, bytes: 4 << 20 };
 
 /// Received records of one vnode, in the order of their keys.
-pub struct Bulk {
+pub(crate) struct Bulk {
     vnode: VnodeId,
     records: Vec<(Place, Carried, TreeEntry)>,
     bytes: usize,
@@ -51,13 +51,13 @@ struct BulkFiles {
 
 impl Bulk {
     /// `None` if this node should merge all records that it receives in this layout.
-    pub fn begin(layout: &Layout, vnode: VnodeId) -> Option<Self> {
+    pub(crate) fn begin(layout: &Layout, vnode: VnodeId) -> Option<Self> {
         let is_new = layout.own_vnodes().is_empty();
         is_new.then(|| Self { vnode, records: Vec::new(), bytes: 0 })
     }
 
     /// About how much memory the records take.
-    pub const fn memory_bytes(&self) -> usize {
+    pub(crate) const fn memory_bytes(&self) -> usize {
         self.bytes + self.records.len() * RECORD_OVERHEAD
     }
 
@@ -79,7 +79,7 @@ fn is_plain(layout: &Layout, bucket: &Bucket) -> bool {
 
 impl Replica {
     /// Adds those records to `bulk` that suit it, and returns the others.
-    pub fn gather(
+    pub(crate) fn gather(
         &self,
         bulk: &mut Bulk,
         layout: &Layout,
@@ -114,7 +114,7 @@ impl Replica {
 
     /// Empties `bulk`, and stores its records durably if it can. Returns the bytes that it has stored, and the records
     /// that are left to be merged.
-    pub async fn store_bulk(
+    pub(crate) async fn store_bulk(
         self: &Arc<Self>,
         bulk: &mut Bulk,
         layout: &Arc<Layout>,

@@ -75,7 +75,7 @@ impl BucketSample {
 
 impl Replica {
     /// Counts the keys and the expired bytes in some of this node's vnodes.
-    pub async fn census(
+    pub(crate) async fn census(
         &self,
         at: &StateStamp,
         vnodes: Vec<VnodeId>,
@@ -94,12 +94,12 @@ impl Replica {
     }
 
     /// The bucket whose expired values take the most space, and their size. Known only while the disk runs full.
-    pub fn most_expired(&self) -> Option<(Bucket, u64)> {
+    pub(crate) fn most_expired(&self) -> Option<(Bucket, u64)> {
         self.most_expired.lock().as_ref()?.1.clone()
     }
 
     /// Keeps [`Self::most_expired`] up to date.
-    pub async fn count_expired_if_full(&self) {
+    pub(crate) async fn count_expired_if_full(&self) {
         // A busy disk may be full for only seconds at a time.
         let is_full = self.disk.runs_full() || self.disk.refusal() == Some(Refusal::DiskFull);
         let Some(layout) = self.layout.get().filter(|_| is_full) else {

@@ -116,7 +116,7 @@ impl Replica {
     ///
     /// # Errors
     /// The edit is refused, or a condition in `terms` is not met. Nothing was changed.
-    pub async fn change<E: Edit>(
+    pub(crate) async fn change<E: Edit>(
         self: &Arc<Self>,
         place: &Place,
         edit: E,
@@ -130,7 +130,7 @@ impl Replica {
     /// apply.
     ///
     /// Edits with many index rows are split into consecutive batches. All keys stay locked until the last batch.
-    pub async fn change_all<E: Edit>(
+    pub(crate) async fn change_all<E: Edit>(
         self: &Arc<Self>,
         edits: Vec<(Place, E)>,
         terms: &ChangeOptions,

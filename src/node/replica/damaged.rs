@@ -71,13 +71,13 @@ impl Replica {
     }
 
     /// The traces of a quarantined key's record.
-    pub async fn lost_record(&self, place: &Place) -> LostRecord {
+    pub(crate) async fn lost_record(&self, place: &Place) -> LostRecord {
         let entry = self.disk.store.get(Space::Quarantine, place.key().clone()).await;
         entry.ok().flatten().map(|entry| LostRecord::of_entry(&entry)).unwrap_or_default()
     }
 
     /// Accepts the loss of a damaged record, and releases its key.
-    pub async fn accept_loss(self: &Arc<Self>, place: &Place) -> Result<(), Refusal> {
+    pub(crate) async fn accept_loss(self: &Arc<Self>, place: &Place) -> Result<(), Refusal> {
         // Try twice: the first attempt may find and remove another damaged record of this key.
         if !self.release(place).await? && !self.release(place).await? {
             return Err(Refusal::StoreFailed);
@@ -89,7 +89,7 @@ impl Replica {
 
     /// Takes a key out of quarantine. Returns false if its record was found damaged again, so that
     /// it stays.
-    pub async fn release(self: &Arc<Self>, place: &Place) -> Result<bool, Refusal> {
+    pub(crate) async fn release(self: &Arc<Self>, place: &Place) -> Result<bool, Refusal> {
         let terms = ChangeOptions { syncing: Syncing::Always, ..ChangeOptions::verifying() };
         let (changed, done) = self.change(place, LeaveQuarantine, &terms).await?;
         done.await.map_err(|_| Refusal::StoreFailed)?;

@@ -40,18 +40,18 @@ impl Edit for Drop {
     }
 }
 
-pub struct Disposal {
+pub(crate) struct Disposal {
     replica: Arc<Replica>,
 }
 
 impl Disposal {
-    pub fn new(replica: &Arc<Replica>) -> Self {
+    pub(crate) fn new(replica: &Arc<Replica>) -> Self {
         Self { replica: Arc::clone(replica) }
     }
 
     /// Drops a record if it is a leftover: its key does not belong to its vnode, and no other node needs it. A
     /// rolled-back disk may have such records from an earlier layout. Returns whether the record was a leftover.
-    pub async fn drop_if_left_over(&self, place: &Place) -> bool {
+    pub(crate) async fn drop_if_left_over(&self, place: &Place) -> bool {
         let Some(layout) = self.replica.layout.get().filter(|layout| is_left_over(layout, place))
         else {
             return false;
@@ -68,7 +68,7 @@ impl Disposal {
     }
 
     /// Drops the leftovers among these records, and returns the others. Other replicas would refuse leftovers for ever.
-    pub async fn without_leftovers(&self, places: Vec<Place>) -> Vec<Place> {
+    pub(crate) async fn without_leftovers(&self, places: Vec<Place>) -> Vec<Place> {
         let Some(layout) = self.replica.layout.get() else { return places };
         let (leftovers, others): (Vec<Place>, Vec<Place>) =
             places.into_iter().partition(|place| is_left_over(&layout, place));
@@ -82,13 +82,17 @@ impl Disposal {
     }
 
     /// Drops one record, whose index entries may be wrong.
-    pub async fn drop_one(&self, layout: &Arc<Layout>, place: &Place) -> anyhow::Result<()> {
+    pub(crate) async fn drop_one(&self, layout: &Arc<Layout>, place: &Place) -> anyhow::Result<()> {
         let terms = ChangeOptions { verify: true, ..ChangeOptions::at(layout.stamp) };
         self.drop_by(terms, std::slice::from_ref(place)).await
     }
 
     /// Drops records in one batch. Skips the check of their index entries, which would sort a memtable for each key.
-    pub async fn drop_some(&self, layout: &Arc<Layout>, places: &[Place]) -> anyhow::Result<()> {
+    pub(crate) async fn drop_some(
+        &self,
+        layout: &Arc<Layout>,
+        places: &[Place],
+    ) -> anyhow::Result<()> {
         warm_with_rows(&self.replica, places.iter()).await;
         let drop_all = |layout: Arc<Layout>| self.drop_by(ChangeOptions::at(layout.stamp), places);
         self.replica.layout.in_ring_of(layout, drop_all).await
@@ -108,7 +112,7 @@ impl Disposal {
 
     /// Adds the removal of a bucket's data in a vnode to the batch. A rolled-back disk may have such data from an
     /// earlier layout. Returns whether there was any. The caller must block all record changes with `close_gate`.
-    pub async fn empty_of(
+    pub(crate) async fn empty_of(
         &self,
         batch: &mut Batch,
         vnode: VnodeId,
@@ -167,7 +171,7 @@ impl Disposal {
 
     /// Permanently drops the actors and data of vnodes in one batch. The caller must block all record changes with
     /// `close_gate`.
-    pub async fn drop_vnodes(&self, vnodes: &[VnodeId]) -> Result<(), CommitError> {
+    pub(crate) async fn drop_vnodes(&self, vnodes: &[VnodeId]) -> Result<(), CommitError> {
         let mut batch = Batch::default();
         vnodes.iter().for_each(|vnode| self.add_drop(&mut batch, *vnode));
         self.commit_drops(batch, vnodes, Syncing::Always).await
@@ -176,7 +180,7 @@ impl Disposal {
     /// Commits a batch that drops vnodes, and clears their in-memory state. If the batch fails but may have been
     /// applied, marks their trees for a rebuild and retires their actors. Neither can be trusted then, and this node
     /// may be assigned the vnodes again before it retries the drop.
-    pub async fn commit_drops<'a>(
+    pub(crate) async fn commit_drops<'a>(
         &self,
         batch: Batch,
         vnodes: impl IntoIterator<Item = &'a VnodeId>,
@@ -200,7 +204,7 @@ impl Disposal {
     }
 
     /// Adds to a batch the removal of a vnode: its data and its actor.
-    pub fn add_drop(&self, batch: &mut Batch, vnode: VnodeId) {
+    pub(crate) fn add_drop(&self, batch: &mut Batch, vnode: VnodeId) {
         let prefix = vnode_key(vnode);
         for space in [Space::Records, Space::Trees, Space::Deletes, Space::Quarantine] {
             batch.delete_prefix(space, prefix.clone());
@@ -215,7 +219,7 @@ impl Disposal {
     }
 
     /// Clears the in-memory state of a vnode that was dropped on disk.
-    pub fn forget(&self, vnode: VnodeId) {
+    pub(crate) fn forget(&self, vnode: VnodeId) {
         tracing::debug!(%vnode, "dropped a vnode");
         if !self.replica.runtime.instruments.has(PlantedBug::ActorKeptOnReacquisition) {
             self.replica.vnodes.forget(vnode);
@@ -226,7 +230,7 @@ impl Disposal {
     }
 
     /// Whether any record of a vnode is stored here.
-    pub async fn holds_records(&self, vnode: VnodeId) -> Result<bool, ReadError> {
+    pub(crate) async fn holds_records(&self, vnode: VnodeId) -> Result<bool, ReadError> {
         let page = self
             .replica
             .disk
@@ -238,7 +242,7 @@ impl Disposal {
 }
 
 /// Whether a record is misplaced: its vnode is not the key's current or next vnode, and is not waiting to be dropped.
-pub fn is_left_over(layout: &Layout, place: &Place) -> bool {
+pub(crate) fn is_left_over(layout: &Layout, place: &Place) -> bool {
     let state = &layout.state;
     let is_placed = state.vnode_of(&place.path) == place.vnode
         || state.next_vnode_of(&place.path) == place.vnode;
@@ -246,14 +250,14 @@ pub fn is_left_over(layout: &Layout, place: &Place) -> bool {
 }
 
 /// Whether this node is a former holder of the record and has yet to drop it.
-pub fn is_to_be_dropped(layout: &Layout, place: &Place) -> bool {
+pub(crate) fn is_to_be_dropped(layout: &Layout, place: &Place) -> bool {
     former_of_this(layout).iter().any(|(vnode, bucket)| {
         *vnode == place.vnode && bucket.as_ref().is_none_or(|b| *b == place.path.bucket)
     })
 }
 
 /// The vnodes, or buckets in them, that this node held before and has yet to drop.
-pub fn former_of_this(layout: &Layout) -> Vec<(VnodeId, Option<Bucket>)> {
+pub(crate) fn former_of_this(layout: &Layout) -> Vec<(VnodeId, Option<Bucket>)> {
     let me = layout.this();
     let former = layout.state.former.iter();
     let mine = former.filter(|f| f.node == me.id && f.incarnation == me.incarnation);

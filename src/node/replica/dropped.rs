@@ -29,19 +29,19 @@ const DROPS_FREED_AT_START: u64 = 16;
 
 impl Replica {
     /// The number of the last drop that this directory has carried out.
-    pub fn last_drop(&self) -> u64 {
+    pub(crate) fn last_drop(&self) -> u64 {
         self.last_drop.load(Ordering::SeqCst)
     }
 
     /// Whether this data directory missed a drop that has finished in `state`. If so, the directory is an old copy.
-    pub fn lacks_a_drop(&self, state: &ClusterState) -> bool {
+    pub(crate) fn lacks_a_drop(&self, state: &ClusterState) -> bool {
         self.last_drop() < state.features.drops().finished()
             && !self.runtime.instruments.has(PlantedBug::OldCopyKeepsBucket)
     }
 
     /// Stores the number of the drop that `next` has added, if this node has nothing to remove. That is so if a bucket
     /// was set up without some other nodes, while it was closed and empty here (correctness, section 10, rule 8).
-    pub async fn skips_drop(
+    pub(crate) async fn skips_drop(
         self: &Arc<Self>,
         present: &Layout,
         next: &ClusterState,
@@ -58,7 +58,7 @@ impl Replica {
     }
 
     /// Stores the number of a drop. The fsync also makes the removals before it durable.
-    pub async fn note_drop(&self, number: u64) -> Result<(), CommitError> {
+    pub(crate) async fn note_drop(&self, number: u64) -> Result<(), CommitError> {
         self.disk.directory().note_drop(number).await?;
         self.last_drop.store(number, Ordering::SeqCst);
         Ok(())
@@ -66,7 +66,7 @@ impl Replica {
 
     /// Removes all records of a bucket from all tables, and its keys from the quarantine. No record of the bucket may be
     /// written meanwhile. Calls `progress` with the numbers of finished vnodes and of all.
-    pub async fn remove_records_of(
+    pub(crate) async fn remove_records_of(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         bucket: &Bucket,
@@ -103,7 +103,7 @@ impl Replica {
 
     /// Has the store free the space of the last dropped buckets, which a restart may have kept it from. Skips a bucket
     /// that has records again, because the store would take those for garbage.
-    pub async fn free_last_drops(&self, state: &ClusterState) {
+    pub(crate) async fn free_last_drops(&self, state: &ClusterState) {
         let drops = state.features.drops();
         let last = drops.since(drops.finished().saturating_sub(DROPS_FREED_AT_START));
         for bucket in last.unwrap_or_default() {

@@ -20,7 +20,7 @@ use starling_storage::{BoxFuture, CommitError, Syncing};
 use starling_types::{ActorId, NodeId};
 
 /// One kind of change. It only computes: it reads no clock and no disk, and never waits.
-pub trait Edit: Send {
+pub(crate) trait Edit: Send {
     /// The error with which the edit is refused.
     type Refused: From<Refusal> + Send;
 
@@ -48,7 +48,7 @@ pub trait Edit: Send {
 
 /// A record as it is stored, under its key's lock.
 #[derive(Debug)]
-pub struct Stored {
+pub(crate) struct Stored {
     /// Boxed, because the record is moved through many steps.
     pub record: Box<Record>,
     pub tree_entry: TreeEntry,
@@ -61,7 +61,7 @@ pub struct Stored {
 
 /// Whether a stored record is intact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Health {
+pub(crate) enum Health {
     Sound,
     /// The indexes don't match the record: they contain this tree entry. Detected only with [`ChangeOptions::verify`].
     WrongTreeEntry(TreeEntry),
@@ -74,7 +74,7 @@ pub enum Health {
 /// The action that an edit chooses.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "made for each write, which a box would slow down")]
-pub enum Next {
+pub(crate) enum Next {
     /// Keep the stored record, and correct wrong index entries.
     Keep,
     /// Write a new version that replaces the versions in `seen`. The replica mints its dot.
@@ -95,7 +95,7 @@ pub enum Next {
 
 /// How a change is handled while the disk accepts no writes or the node is not serving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WhenFull {
+pub(crate) enum WhenFull {
     /// The change is applied anyway.
     Done,
     /// A full disk refuses new values, and refuses deletions once its reserved space is used up. A change that writes
@@ -108,7 +108,7 @@ pub enum WhenFull {
 
 /// The conditions and options of a change.
 #[derive(Clone, Debug)]
-pub struct ChangeOptions {
+pub(crate) struct ChangeOptions {
     /// The change is refused in any other cluster state.
     pub at: Option<StateStamp>,
     /// The latest time to get the lock and, for a new version, to mint its dot.
@@ -139,17 +139,17 @@ impl Default for ChangeOptions {
 
 impl ChangeOptions {
     /// For a change that checks the record against its indexes, in any cluster state.
-    pub fn verifying() -> Self {
+    pub(crate) fn verifying() -> Self {
         Self { verify: true, ..Self::default() }
     }
 
     /// For a change that is valid in one cluster state only.
-    pub fn at(at: StateStamp) -> Self {
+    pub(crate) fn at(at: StateStamp) -> Self {
         Self { at: Some(at), ..Self::default() }
     }
 
     /// For a change that stores clients' writes.
-    pub fn for_clients(at: StateStamp, deadline: Instant) -> Self {
+    pub(crate) fn for_clients(at: StateStamp, deadline: Instant) -> Self {
         Self { deadline: Some(deadline), when_full: WhenFull::RefusedIfItWrites, ..Self::at(at) }
     }
 
@@ -168,7 +168,7 @@ impl ChangeOptions {
     }
 
     /// Waits until the generation ends at the latest. It must be safe to drop `waiting` halfway.
-    pub async fn in_generation<T>(
+    pub(crate) async fn in_generation<T>(
         &self,
         waiting: Pin<&mut impl Future<Output = T>>,
     ) -> Result<T, Refusal> {
@@ -186,7 +186,7 @@ impl ChangeOptions {
 
 /// The result of a change, even if there was nothing to change.
 #[derive(Clone, Debug)]
-pub struct Changed {
+pub(crate) struct Changed {
     pub before: TreeEntry,
     pub after: TreeEntry,
     pub health: Health,
@@ -199,7 +199,7 @@ pub struct Changed {
 
 /// A new version.
 #[derive(Clone, Debug)]
-pub struct Wrote {
+pub(crate) struct Wrote {
     pub dot: Dot,
     /// The context that the writer had seen.
     pub seen: Context,
@@ -212,7 +212,7 @@ pub struct Wrote {
 ///
 /// It holds the locks of the batch's keys until then, so await it soon. If it is dropped first, a task takes it over.
 #[derive(Default)]
-pub struct Committing(pub(super) Option<(Arc<Runtime>, Commit)>);
+pub(crate) struct Committing(pub(super) Option<(Arc<Runtime>, Commit)>);
 
 type Commit = BoxFuture<'static, Result<(), CommitError>>;
 
@@ -237,7 +237,7 @@ impl Drop for Committing {
 
 /// Checks a record: corrects wrong indexes, and quarantines its key if the record is damaged.
 #[derive(Clone, Copy, Debug)]
-pub struct Look;
+pub(crate) struct Look;
 
 impl Edit for Look {
     type Refused = Refusal;

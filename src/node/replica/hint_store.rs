@@ -19,7 +19,7 @@ use starling_storage::{Batch, CommitError, KeyRange, ScanLimit, Space, Syncing};
 use starling_types::{Bucket, KeyPath, NodeId, PurgeNumber, VnodeId};
 
 /// A hint as it was read.
-pub struct KeptHint {
+pub(crate) struct KeptHint {
     pub target: Target,
     pub place: Place,
     pub key: Bytes,
@@ -27,7 +27,7 @@ pub struct KeptHint {
 }
 
 /// The condition for removing a delivered hint. It shows that no newer write arrived during the delivery.
-pub enum Unchanged {
+pub(crate) enum Unchanged {
     /// The hint is still the same.
     Hint,
     /// The hint refers to this node's own record, which is still the delivered one.
@@ -37,7 +37,7 @@ pub enum Unchanged {
 }
 
 impl KeptHint {
-    pub fn parse(key: Bytes, value: Bytes) -> Option<(Self, Hint)> {
+    pub(crate) fn parse(key: Bytes, value: Bytes) -> Option<(Self, Hint)> {
         let (target, vnode, path) = parse_hint_key(&key).ok()?;
         let hint = Hint::decode(&value).ok()?;
         let place = Place::new(vnode, path);
@@ -46,17 +46,17 @@ impl KeptHint {
 }
 
 /// Hints that this node keeps for others.
-pub struct HintStore {
+pub(crate) struct HintStore {
     replica: Arc<Replica>,
 }
 
 impl HintStore {
-    pub fn new(replica: &Arc<Replica>) -> Self {
+    pub(crate) fn new(replica: &Arc<Replica>) -> Self {
         Self { replica: Arc::clone(replica) }
     }
 
     /// Stores hints for replicas to which a write has failed. Returns whether any were stored.
-    pub async fn keep_for(&self, place: &Place, targets: &[NodeId]) -> bool {
+    pub(crate) async fn keep_for(&self, place: &Place, targets: &[NodeId]) -> bool {
         let _guard = self.replica.locks.lock(place.key()).await;
         let mut hints = HintsOfBatch::default();
         self.replica.hints.add_for_absent(&mut hints, place, targets).await;
@@ -72,7 +72,7 @@ impl HintStore {
     }
 
     /// Stores a record as a hint for an unreachable replica. The hint counts towards the client's consistency level.
-    pub async fn answer(
+    pub(crate) async fn answer(
         &self,
         at: &StateStamp,
         target: NodeId,
@@ -93,7 +93,7 @@ impl HintStore {
 
     /// Durably stores a record as a hint that counts towards a consistency level. Refused in any cluster state other
     /// than `at`, because the bucket may have been dropped since.
-    pub async fn keep(
+    pub(crate) async fn keep(
         &self,
         at: &StateStamp,
         place: &Place,
@@ -152,7 +152,7 @@ impl HintStore {
     }
 
     /// Adopts the purge number of a vnode that this node does not hold. Refuses a number lower than the known one.
-    pub async fn adopt_purge_number(
+    pub(crate) async fn adopt_purge_number(
         &self,
         vnode: VnodeId,
         number: PurgeNumber,
@@ -166,7 +166,7 @@ impl HintStore {
     }
 
     /// The records of all hints for a key, merged, and the purge number under which they were read.
-    pub async fn record(&self, path: &KeyPath) -> Result<(Record, PurgeNumber), Refusal> {
+    pub(crate) async fn record(&self, path: &KeyPath) -> Result<(Record, PurgeNumber), Refusal> {
         let layout = self.replica.layout.get().ok_or(Refusal::NotServing)?;
         let set = layout.replica_set(path);
         let purge = self.replica.vnodes.purge_number(set.vnode);
@@ -181,7 +181,7 @@ impl HintStore {
     }
 
     /// Drops the hints that can't be read, and so can't be delivered. Returns how many.
-    pub async fn drop_damaged(&self) -> Result<u64, Refusal> {
+    pub(crate) async fn drop_damaged(&self) -> Result<u64, Refusal> {
         let mut dropped = 0;
         let mut cursor = self.replica.disk.store.cursor(Space::Hints, KeyRange::all());
         while let Some(entries) = cursor.next_page(PAGE).await.map_err(|_| Refusal::StoreFailed)? {
@@ -224,12 +224,12 @@ impl HintStore {
 
     /// Removes a hint under its key's lock, unless it covers a newer write by now. Returns false if that
     /// failed.
-    pub async fn remove(&self, kept: &KeptHint, unchanged: Unchanged) -> bool {
+    pub(crate) async fn remove(&self, kept: &KeptHint, unchanged: Unchanged) -> bool {
         self.remove_all(&[(kept, unchanged)]).await
     }
 
     /// Like [`Self::remove`], for several hints in one batch.
-    pub async fn remove_all(&self, brought: &[(&KeptHint, Unchanged)]) -> bool {
+    pub(crate) async fn remove_all(&self, brought: &[(&KeptHint, Unchanged)]) -> bool {
         if brought.len() > 1 {
             let hints = brought.iter().map(|(kept, _)| kept.key.clone()).collect();
             self.replica.disk.store.warm(Space::Hints, hints).await;
@@ -271,7 +271,7 @@ impl HintStore {
     }
 
     /// Removes all hints of a dropped bucket, unsent. No hint may be on its way to its target meanwhile.
-    pub async fn remove_all_of(&self, bucket: &Bucket) -> Result<(), Refusal> {
+    pub(crate) async fn remove_all_of(&self, bucket: &Bucket) -> Result<(), Refusal> {
         let mut batch = Batch::default();
         for range in self.replica.hint_ranges_of(bucket).await? {
             let first =
@@ -290,7 +290,7 @@ impl HintStore {
     }
 
     /// Replaces a hint's date if it is implausible, unless the hint has changed since it was read.
-    pub async fn replace_date(&self, kept: &KeptHint, hint: Hint) {
+    pub(crate) async fn replace_date(&self, kept: &KeptHint, hint: Hint) {
         if self.replica.runtime.time().counts_from(hint.since_ms) == hint.since_ms {
             return;
         }

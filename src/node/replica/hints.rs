@@ -40,10 +40,10 @@ const HINT_FORMAT: u8 = 1;
 const ORIGIN_FORMAT: u8 = 2;
 
 /// How many hints are read at once.
-pub const PAGE: ScanLimit = ScanLimit { entries: 512, bytes: 4 << 20 };
+pub(crate) const PAGE: ScanLimit = ScanLimit { entries: 512, bytes: 4 << 20 };
 
 /// The target of a hint: one replica, or `None` for any replica of the key.
-pub type Target = Option<NodeId>;
+pub(crate) type Target = Option<NodeId>;
 
 /// A hint as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ pub struct Hint {
 /// The place of a hint's record among drops and purges. After a damaged file, it shows that a hint is back which was
 /// removed before one of those (correctness, section 4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HintOrigin {
+pub(crate) struct HintOrigin {
     /// The number of the last drop that had finished when the hint was stored.
     pub drop: u64,
     /// The store's sequence number just before the hint was stored.
@@ -74,7 +74,7 @@ struct HintFigures {
     oldest_ms: u64,
 }
 
-pub struct Hints {
+pub(crate) struct Hints {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -90,14 +90,14 @@ pub struct Hints {
 /// The hints in a write's batch. Keep this value until the batch's outcome is known: it blocks recounts, which would
 /// miss uncommitted hints.
 #[derive(Debug, Default)]
-pub struct HintsOfBatch {
+pub(crate) struct HintsOfBatch {
     pub batch: Batch,
     writing: Option<OwnedRwLockReadGuard<()>>,
 }
 
 impl Hints {
     /// Counts the stored hints.
-    pub async fn load(
+    pub(crate) async fn load(
         runtime: &Arc<Runtime>,
         layout: &Arc<CurrentLayout>,
         disk: &Arc<Disk>,
@@ -116,7 +116,7 @@ impl Hints {
     }
 
     /// Recounts the stored hints if a recount was requested. After a failure, the request stays pending.
-    pub async fn count_if_in_doubt(&self) -> Result<(), ReadError> {
+    pub(crate) async fn count_if_in_doubt(&self) -> Result<(), ReadError> {
         match self.is_in_doubt.swap(false, Ordering::Relaxed) {
             true => self.count_all().await.inspect_err(|_| self.doubt()),
             false => Ok(()),
@@ -124,7 +124,7 @@ impl Hints {
     }
 
     /// Counts the stored hints again.
-    pub async fn count_all(&self) -> Result<(), ReadError> {
+    pub(crate) async fn count_all(&self) -> Result<(), ReadError> {
         let _alone = self.writing.write().await;
         let mut counted = BTreeMap::new();
         let mut cursor = self.disk.store.cursor(Space::Hints, KeyRange::all());
@@ -141,43 +141,43 @@ impl Hints {
     }
 
     /// Requests a recount, because a batch that may have contained a hint has failed.
-    pub fn doubt(&self) {
+    pub(crate) fn doubt(&self) {
         self.is_in_doubt.store(true, Ordering::Relaxed);
     }
 
     /// Notes that a hinted record is about to be sent to others under a purge number.
-    pub fn note_sent(&self, vnode: VnodeId, number: PurgeNumber) {
+    pub(crate) fn note_sent(&self, vnode: VnodeId, number: PurgeNumber) {
         let mut sent_under = self.sent_under.lock();
         let last = sent_under.entry(vnode).or_default();
         *last = number.max(*last);
     }
 
     /// The highest purge number that [`Self::note_sent`] has noted for a vnode.
-    pub fn sent_under(&self, vnode: VnodeId) -> PurgeNumber {
+    pub(crate) fn sent_under(&self, vnode: VnodeId) -> PurgeNumber {
         let sent_under = self.sent_under.lock();
         sent_under.get(&vnode).copied().unwrap_or_default()
     }
 
     /// Whether there are hints for a node, according to the in-memory counts.
-    pub fn has_for(&self, node: &NodeId) -> bool {
+    pub(crate) fn has_for(&self, node: &NodeId) -> bool {
         self.kept.lock().get(&Some(node.clone())).is_some_and(|kept| kept.count > 0)
     }
 
     /// Bytes of all hints.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.kept.lock().values().map(|kept| kept.bytes).sum()
     }
 
     /// The targets that have hints, according to the in-memory counts.
-    pub fn targets(&self) -> Vec<Target> {
+    pub(crate) fn targets(&self) -> Vec<Target> {
         self.kept.lock().iter().filter(|(_, kept)| kept.count > 0).map(|(t, _)| t.clone()).collect()
     }
 
-    pub fn add(&self, target: &Target, bytes: u64, since_ms: u64) {
+    pub(crate) fn add(&self, target: &Target, bytes: u64, since_ms: u64) {
         add(&mut self.kept.lock(), target, bytes, since_ms);
     }
 
-    pub fn remove(&self, target: &Target, bytes: u64) {
+    pub(crate) fn remove(&self, target: &Target, bytes: u64) {
         let mut all = self.kept.lock();
         let Some(kept) = all.get_mut(target) else { return };
         kept.count = kept.count.saturating_sub(1);
@@ -291,14 +291,14 @@ impl Hints {
     }
 
     /// Tells the simulator that replicas missed a write and get hints for it.
-    pub fn note_untaken(&self, targets: &[NodeId], path: &KeyPath, dot: Dot) {
+    pub(crate) fn note_untaken(&self, targets: &[NodeId], path: &KeyPath, dot: Dot) {
         for target in targets {
             self.runtime.instruments.untaken(target, path, dot);
         }
     }
 
     /// Counts a dropped hint, and schedules anti-entropy with its target.
-    pub fn drop_hint(&self, target: &NodeId) {
+    pub(crate) fn drop_hint(&self, target: &NodeId) {
         self.runtime.metrics.hint_dropped();
         self.runtime.due.compare(Some(target));
     }
@@ -323,13 +323,18 @@ impl Hints {
     }
 
     /// How many hints are kept here for a key's replica.
-    pub async fn hints_of_key(&self, target: &NodeId, vnode: VnodeId, path: &KeyPath) -> u64 {
+    pub(crate) async fn hints_of_key(
+        &self,
+        target: &NodeId,
+        vnode: VnodeId,
+        path: &KeyPath,
+    ) -> u64 {
         let key = hint_key(Some(target), vnode, path);
         u64::from(matches!(self.disk.store.get(Space::Hints, key).await, Ok(Some(_))))
     }
 
     /// Whether any hint is on disk. Returns true if the read fails.
-    pub async fn keeps_hints(&self) -> bool {
+    pub(crate) async fn keeps_hints(&self) -> bool {
         let found = self.disk.store.scan(Space::Hints, KeyRange::all(), ScanLimit::ONE).await;
         found.map_or(true, |page| !page.entries.is_empty())
     }
@@ -341,7 +346,7 @@ impl Hints {
     }
 
     /// Whether no hint is kept here for any key of a partition.
-    pub async fn has_no_hints(&self, vnode: VnodeId) -> Result<bool, ReadError> {
+    pub(crate) async fn has_no_hints(&self, vnode: VnodeId) -> Result<bool, ReadError> {
         // Wait until the hints that are being written are on disk. Later ones get this sequence number or a higher one.
         let alone = self.writing.write().await;
         let now = self.origin();
@@ -385,7 +390,7 @@ impl Hints {
     }
 
     /// Statistics for operators.
-    pub fn hints_view(&self) -> Vec<HintsView> {
+    pub(crate) fn hints_view(&self) -> Vec<HintsView> {
         let time = self.runtime.time();
         let view = |(target, kept): (&Target, &HintFigures)| HintsView {
             target: target.as_ref().map_or_else(|| "any".into(), |node| node.to_string()),

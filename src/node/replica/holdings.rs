@@ -52,7 +52,7 @@ impl Replica {
 
     /// Finds the buckets without properties that have records here, from the key `from` on. The last response also has
     /// those with damaged keys.
-    pub async fn answer_used_names(&self, at: &StateStamp, from: Bytes) -> Reply {
+    pub(crate) async fn answer_used_names(&self, at: &StateStamp, from: Bytes) -> Reply {
         let layout = self.layout.serving_at(at)?;
         let mut cursor = self.disk.store.cursor(Space::Outlines, KeyRange::all().resume_at(from));
         let mut names = BTreeSet::new();

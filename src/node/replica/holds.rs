@@ -15,7 +15,7 @@ use starling_types::BackupId;
 const LONGEST: Duration = Duration::from_secs(60);
 
 /// Why a removal was not permitted.
-pub const HELD: &str = "a backup is making its checkpoints";
+pub(crate) const HELD: &str = "a backup is making its checkpoints";
 
 /// The maximum number of concurrent holds.
 const MAX_HOLDS: usize = 64;
@@ -30,7 +30,7 @@ struct Hold {
 
 /// The holds of this node. They are in memory only: a restart ends them.
 #[derive(Debug, Default)]
-pub struct Holds {
+pub(crate) struct Holds {
     held: Mutex<BTreeMap<BackupId, Hold>>,
     /// Read-locked during each removal.
     removing: RwLock<()>,
@@ -38,14 +38,14 @@ pub struct Holds {
 
 impl Holds {
     /// Permits a removal, or returns `None` during a hold. Keep the guard until the removal is queued.
-    pub fn removal(&self) -> Option<RwLockReadGuard<'_, ()>> {
+    pub(crate) fn removal(&self) -> Option<RwLockReadGuard<'_, ()>> {
         let guard = self.removing.try_read().ok()?;
         self.present().is_empty().then_some(guard)
     }
 
     /// Begins a hold, and waits for the removals that were permitted before. Does not extend a hold that exists.
     /// Returns false if there are too many.
-    pub async fn begin(&self, id: BackupId, at: StateStamp) -> bool {
+    pub(crate) async fn begin(&self, id: BackupId, at: StateStamp) -> bool {
         {
             let mut held = self.present();
             if held.len() >= MAX_HOLDS && !held.contains_key(&id) {
@@ -58,13 +58,13 @@ impl Holds {
     }
 
     /// Counts the holds other than `id`. `None` if hold `id` has ended, or began in another cluster state.
-    pub fn beside(&self, id: BackupId, at: &StateStamp) -> Option<usize> {
+    pub(crate) fn beside(&self, id: BackupId, at: &StateStamp) -> Option<usize> {
         let held = self.present();
         held.get(&id).filter(|hold| hold.at == *at).map(|_| held.len() - 1)
     }
 
     /// Ends a hold, if it exists.
-    pub fn end(&self, id: BackupId) {
+    pub(crate) fn end(&self, id: BackupId) {
         self.present().remove(&id);
     }
 

@@ -23,14 +23,14 @@ type Table = Arc<Mutex<HashMap<u64, VecDeque<oneshot::Sender<Held>>>>>;
 
 /// All locks of a node.
 #[derive(Debug, Default)]
-pub struct KeyLocks {
+pub(crate) struct KeyLocks {
     table: Table,
     gate: Arc<RwLock<()>>,
 }
 
 /// Held while a record is changed.
 #[derive(Debug)]
-pub struct KeyGuard {
+pub(crate) struct KeyGuard {
     held: Held,
     _gate: OwnedRwLockReadGuard<()>,
 }
@@ -44,25 +44,28 @@ struct Held {
 
 /// Blocks all changes of records while it is held.
 #[derive(Debug)]
-pub struct ClosedGate {
+pub(crate) struct ClosedGate {
     _gate: OwnedRwLockWriteGuard<()>,
 }
 
 impl KeyGuard {
     /// Whether some of the `keys` keys that it was taken for share a lock. Otherwise they are all different.
-    pub fn has_shared_locks(&self, keys: usize) -> bool {
+    pub(crate) fn has_shared_locks(&self, keys: usize) -> bool {
         self.held.hashes.len() < keys
     }
 }
 
 impl KeyLocks {
     /// Locks a key, given in its stored form; first come, first served.
-    pub async fn lock(&self, record_key: &[u8]) -> KeyGuard {
+    pub(crate) async fn lock(&self, record_key: &[u8]) -> KeyGuard {
         self.lock_all(std::iter::once(record_key)).await
     }
 
     /// Locks many keys together.
-    pub async fn lock_all<'a>(&self, record_keys: impl Iterator<Item = &'a [u8]>) -> KeyGuard {
+    pub(crate) async fn lock_all<'a>(
+        &self,
+        record_keys: impl Iterator<Item = &'a [u8]>,
+    ) -> KeyGuard {
         let mut wanted: SmallVec<u64, 2> = record_keys.map(xxh3_64).collect();
         wanted.sort_unstable();
         wanted.dedup();
@@ -78,13 +81,16 @@ impl KeyLocks {
     }
 
     /// Whether [`Self::lock_all`] would have to wait for one of these keys.
-    pub fn is_any_locked<'a>(&self, mut record_keys: impl Iterator<Item = &'a [u8]>) -> bool {
+    pub(crate) fn is_any_locked<'a>(
+        &self,
+        mut record_keys: impl Iterator<Item = &'a [u8]>,
+    ) -> bool {
         let table = self.table.lock();
         !table.is_empty() && record_keys.any(|key| table.contains_key(&xxh3_64(key)))
     }
 
     /// Waits until no record is being changed, and blocks changes until the result is dropped.
-    pub async fn close_gate(&self) -> ClosedGate {
+    pub(crate) async fn close_gate(&self) -> ClosedGate {
         ClosedGate { _gate: Arc::clone(&self.gate).write_owned().await }
     }
 }

@@ -26,11 +26,11 @@ use starling_types::{KeyPath, NodeId, VnodeId};
 const MERGED_TOGETHER: usize = 512;
 
 /// Records of one vnode, as they are sent.
-pub type Records = Vec<(KeyPath, Carried)>;
+pub(crate) type Records = Vec<(KeyPath, Carried)>;
 
 /// The result for a received record: the merged record, if it differs from the received one.
 type MergedKey = (KeyPath, Result<Option<Carried>, Refusal>);
-pub type Merged = Vec<MergedKey>;
+pub(crate) type Merged = Vec<MergedKey>;
 
 /// A received record and its place, or why it is refused.
 type Arriving = (Place, Result<Received, Refusal>);
@@ -40,7 +40,7 @@ pub(super) type WaitingMerges = Mutex<HashMap<Bytes, (Option<StateStamp>, Carrie
 
 /// Another replica's record.
 #[derive(Debug)]
-pub struct Received {
+pub(crate) struct Received {
     pub(super) record: Box<Record>,
     pub(super) digest: u64,
     pub(super) carried: Carried,
@@ -67,7 +67,7 @@ impl Edit for Result<Received, Refusal> {
 
 impl Replica {
     /// Merges another replica's record into this node's; durable when it returns.
-    pub async fn merge(
+    pub(crate) async fn merge(
         self: &Arc<Self>,
         at: &StateStamp,
         place: &Place,
@@ -113,7 +113,7 @@ impl Replica {
     }
 
     /// Merges many records of one vnode. They are durable on return, except with [`Syncing::Later`].
-    pub async fn merge_all(
+    pub(crate) async fn merge_all(
         self: &Arc<Self>,
         at: &StateStamp,
         vnode: VnodeId,
@@ -126,7 +126,7 @@ impl Replica {
     }
 
     /// Like [`Self::merge_all`], for several vnodes at once.
-    pub async fn merge_vnodes(
+    pub(crate) async fn merge_vnodes(
         self: &Arc<Self>,
         at: &StateStamp,
         records: Vec<(VnodeId, Records)>,
@@ -160,7 +160,7 @@ impl Replica {
     }
 
     /// Merges records for clients that wait, as a rule in one batch. Their places are those of the epoch in `terms`.
-    pub async fn merge_many(
+    pub(crate) async fn merge_many(
         self: &Arc<Self>,
         records: Vec<(Place, Carried)>,
         from: &NodeId,
@@ -270,7 +270,7 @@ impl Replica {
     }
 
     /// Merges records that a peer has sent.
-    pub async fn answer_push(
+    pub(crate) async fn answer_push(
         self: &Arc<Self>,
         at: &StateStamp,
         vnode: VnodeId,

@@ -1,43 +1,43 @@
 //! This node's own records, with their indexes and hints: `reading` reads them, `change` changes them.
 
-pub mod bulk;
+pub(crate) mod bulk;
 mod census;
 mod change;
 mod damaged;
 mod disposal;
 mod dropped;
-pub mod edit;
-pub mod feed;
+pub(crate) mod edit;
+pub(crate) mod feed;
 mod hint_store;
-pub mod hints;
+pub(crate) mod hints;
 mod holdings;
-pub mod holds;
-pub mod index;
+pub(crate) mod holds;
+pub(crate) mod index;
 mod listing;
-pub mod locks;
-pub mod merge;
+pub(crate) mod locks;
+pub(crate) mod merge;
 mod overtaken;
 mod pass;
 mod past_roots;
-pub mod quarantine;
-pub mod reading;
-pub mod refilled;
-pub mod sending;
+pub(crate) mod quarantine;
+pub(crate) mod reading;
+pub(crate) mod refilled;
+pub(crate) mod sending;
 mod set_aside;
-pub mod sizes;
+pub(crate) mod sizes;
 mod staged;
-pub mod tree_entry;
-pub mod trees;
-pub mod turns;
-pub mod uncompared;
+pub(crate) mod tree_entry;
+pub(crate) mod trees;
+pub(crate) mod turns;
+pub(crate) mod uncompared;
 mod vnode_walk;
-pub mod vnodes;
+pub(crate) mod vnodes;
 
-pub use disposal::{Disposal, former_of_this};
+pub(crate) use disposal::{Disposal, former_of_this};
 #[cfg(any(test, feature = "sim"))]
-pub use disposal::{is_left_over, is_to_be_dropped};
-pub use hint_store::{HintStore, KeptHint, Unchanged};
-pub use quarantine::LostRecord;
+pub(crate) use disposal::{is_left_over, is_to_be_dropped};
+pub(crate) use hint_store::{HintStore, KeptHint, Unchanged};
+pub(crate) use quarantine::LostRecord;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -70,7 +70,7 @@ use starling_storage::{Batch, CommitError, KeyRange, ReadError, ScanLimit, Space
 use starling_types::VnodeId;
 
 /// This node's own records, with their indexes and hints.
-pub struct Replica {
+pub(crate) struct Replica {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -105,7 +105,7 @@ pub struct Replica {
 
 impl Replica {
     /// Loads the vnodes, the quarantine and the counts of hints. The trees are loaded later.
-    pub async fn open(
+    pub(crate) async fn open(
         runtime: &Arc<Runtime>,
         layout: &Arc<CurrentLayout>,
         disk: &Arc<Disk>,
@@ -141,7 +141,7 @@ impl Replica {
 
     /// Registers the feeds and indexes of a layout, before any of them gets a row. The caller must block all record
     /// changes.
-    pub fn register_buckets(&self, layout: &Layout) {
+    pub(crate) fn register_buckets(&self, layout: &Layout) {
         let before = self.registered.lock().replace(layout.stamped());
         let (now, old) = (&layout.state.features, before.as_ref().map(|it| &it.state.features));
         for bucket in layout.changed_buckets(before.as_ref()).iter() {
@@ -152,7 +152,7 @@ impl Replica {
 
     /// Declares all indexes built and all feeds searched, if this node has no records: later ones get their rows when they
     /// are stored. Otherwise a new node would look for each bucket in each partition. Call this before the node serves.
-    pub async fn skip_scans_if_empty(&self) -> Result<(), CommitError> {
+    pub(crate) async fn skip_scans_if_empty(&self) -> Result<(), CommitError> {
         let mut batch = Batch::default();
         let indexes = self.indexes.end_builds(&mut batch);
         let feeds = self.feeds.end_searches(&mut batch);
@@ -205,7 +205,7 @@ impl Replica {
 
     /// Marks a vnode as incomplete, because it may lack acknowledged data. A sole replica is not marked, since no other
     /// copy exists. It refuses only the unreadable key.
-    pub async fn mark_incomplete(&self, vnode: VnodeId) -> Result<(), Refusal> {
+    pub(crate) async fn mark_incomplete(&self, vnode: VnodeId) -> Result<(), Refusal> {
         if self.layout.get().is_some_and(|layout| layout.replicas_of(vnode).places() == 1) {
             return Ok(());
         }
@@ -221,7 +221,7 @@ impl Replica {
 
     /// Handles a failed scan of a vnode. If stored data is damaged, the vnode is marked as incomplete, since
     /// nobody knows which keys are affected.
-    pub async fn note_unreadable(self: &Arc<Self>, vnode: VnodeId, error: &ReadError) {
+    pub(crate) async fn note_unreadable(self: &Arc<Self>, vnode: VnodeId, error: &ReadError) {
         if matches!(error, ReadError::Corrupt { .. }) {
             self.note_corrupt(vnode);
             if let Err(refusal) = self.mark_incomplete(vnode).await {

@@ -28,7 +28,7 @@ impl Replica {
 
     /// Checks a purge number under which another node read a record: refuses one lower than this vnode's, and
     /// adopts a higher one (correctness, section 6, "Fence").
-    pub async fn meet_purge_number(
+    pub(crate) async fn meet_purge_number(
         self: &Arc<Self>,
         vnode: VnodeId,
         number: PurgeNumber,

@@ -30,7 +30,7 @@ struct MintClock {
 
 impl<'a> Pass<'a> {
     /// Needs the keys' locks. While they are held, the epoch stays, and no purge or failed batch concerns these keys.
-    pub fn begin(replica: &'a Replica, _held: &KeyGuard) -> Self {
+    pub(super) fn begin(replica: &'a Replica, _held: &KeyGuard) -> Self {
         Self {
             replica,
             layout: replica.layout.get().expect("the layout is set before records change"),
@@ -42,7 +42,11 @@ impl<'a> Pass<'a> {
     }
 
     /// The stamp for a new version; `None` after the deadline. `after_s` is the date of the key's last change.
-    pub fn next_stamp(&mut self, after_s: Option<u64>, terms: &ChangeOptions) -> Option<HlcStamp> {
+    pub(super) fn next_stamp(
+        &mut self,
+        after_s: Option<u64>,
+        terms: &ChangeOptions,
+    ) -> Option<HlcStamp> {
         let runtime = &self.replica.runtime;
         let is_in_time =
             || terms.deadline.is_none_or(|at| !runtime.is_too_late(at, terms.suspended));

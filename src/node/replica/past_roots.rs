@@ -22,7 +22,7 @@ use starling_types::VnodeId;
 const MAX_REMEMBERED: usize = 4;
 
 #[derive(Debug, Default)]
-pub struct PastRoots(Mutex<EpochRoots>);
+pub(crate) struct PastRoots(Mutex<EpochRoots>);
 
 #[derive(Debug, Default)]
 struct EpochRoots {
@@ -35,7 +35,7 @@ struct EpochRoots {
 impl PastRoots {
     /// In a new ring, records the roots of the vnodes that have former holders. Forgets the other vnodes. The caller
     /// must block all record changes with `close_gate`.
-    pub fn keep(&self, layout: &Layout, is_new_ring: bool, vnodes: &Vnodes, trees: &Trees) {
+    pub(crate) fn keep(&self, layout: &Layout, is_new_ring: bool, vnodes: &Vnodes, trees: &Trees) {
         let shared: BTreeSet<VnodeId> = match layout.state.former.is_empty() {
             true => BTreeSet::new(),
             false => {
@@ -60,7 +60,7 @@ impl PastRoots {
 
     /// Whether `root` is one of the vnode's recorded roots. Always false during a transition: a node that receives a
     /// vnode needs all of its current data.
-    pub fn had(&self, layout: &Layout, vnodes: &Vnodes, vnode: VnodeId, root: u64) -> bool {
+    pub(crate) fn had(&self, layout: &Layout, vnodes: &Vnodes, vnode: VnodeId, root: u64) -> bool {
         let kept = self.0.lock();
         layout.state.transition.is_none()
             && kept.findings == vnodes.findings()

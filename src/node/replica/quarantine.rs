@@ -24,7 +24,7 @@ const LOST_FORMAT: u8 = 2;
 
 /// The traces of a damaged record. They show whether another site had received it.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct LostRecord {
+pub(crate) struct LostRecord {
     pub digest: Option<u64>,
     /// The stamp of its entry in this node's change list.
     pub listed: Option<ChangeStamp>,
@@ -38,12 +38,12 @@ impl LostRecord {
 }
 
 #[derive(Debug, Default)]
-pub struct Quarantine {
+pub(crate) struct Quarantine {
     keys: Mutex<BTreeSet<Bytes>>,
 }
 
 impl Quarantine {
-    pub async fn load(directory: Directory<'_>) -> Result<Self, DirectoryError> {
+    pub(crate) async fn load(directory: Directory<'_>) -> Result<Self, DirectoryError> {
         let entries = directory.all(Space::Quarantine).await?;
         let keys = entries.into_iter().map(|(key, _)| key).collect();
         Ok(Self { keys: Mutex::new(keys) })
@@ -59,21 +59,21 @@ impl Quarantine {
         self.keys.lock().insert(place.key().clone());
     }
 
-    pub fn has(&self, place: &Place) -> bool {
+    pub(crate) fn has(&self, place: &Place) -> bool {
         let keys = self.keys.lock();
         !keys.is_empty() && keys.contains(place.key())
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.keys.lock().len()
     }
 
-    pub fn has_any_of(&self, vnode: VnodeId) -> bool {
+    pub(crate) fn has_any_of(&self, vnode: VnodeId) -> bool {
         self.places().iter().any(|place| place.vnode == vnode)
     }
 
     /// The first key in a range of `Space::Records`.
-    pub fn first_in(&self, range: &KeyRange, order: Order) -> Option<Bytes> {
+    pub(crate) fn first_in(&self, range: &KeyRange, order: Order) -> Option<Bytes> {
         let keys = self.keys.lock();
         if range.is_empty() {
             return None;
@@ -86,17 +86,17 @@ impl Quarantine {
     }
 
     /// Removes the keys of a vnode that was dropped.
-    pub fn forget(&self, vnode: VnodeId) {
+    pub(crate) fn forget(&self, vnode: VnodeId) {
         let range = vnode_range(vnode);
         self.keys.lock().retain(|key| !range.contains(key));
     }
 
-    pub fn forget_key(&self, place: &Place) {
+    pub(crate) fn forget_key(&self, place: &Place) {
         self.keys.lock().remove(place.key());
     }
 
     /// All quarantined keys, with their vnodes.
-    pub fn places(&self) -> Vec<Place> {
+    pub(crate) fn places(&self) -> Vec<Place> {
         let places = |key: &Bytes| {
             let (vnode, path) = parse_record_key(key).ok()?;
             Some(Place::new(vnode, path))

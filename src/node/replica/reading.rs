@@ -26,11 +26,11 @@ const READ_AT_ONCE: usize = 1 << 20;
 
 /// How long cached keys wait for the disk reads of other requests in their bundle. A fast disk is done by then, so
 /// that the bundle stays whole.
-pub const COLD_WAIT: Duration = Duration::from_millis(2);
+pub(crate) const COLD_WAIT: Duration = Duration::from_millis(2);
 
 /// Why a stored record could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unreadable {
+pub(crate) enum Unreadable {
     /// The record is damaged.
     Corrupt,
     /// The record may be intact: the store failed, or a newer release wrote it.
@@ -87,7 +87,7 @@ impl Replica {
     }
 
     /// Reads a key for a read that counts towards R. Returns the record and the purge number under which it was read.
-    pub async fn read<T: Default>(
+    pub(crate) async fn read<T: Default>(
         self: &Arc<Self>,
         at: &StateStamp,
         space: Space,
@@ -111,7 +111,7 @@ impl Replica {
     /// are left out.
     ///
     /// If some keys are cached, they wait for the others only for `patience`. Returns the indexes of those others.
-    pub async fn read_many<'a>(
+    pub(crate) async fn read_many<'a>(
         &self,
         at: &StateStamp,
         places: impl Iterator<Item = (Space, &'a Place)>,
@@ -174,12 +174,15 @@ impl Replica {
     }
 
     /// Whether the record under this key can be read without the disk.
-    pub fn is_cached(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_cached(&self, key: &[u8]) -> bool {
         matches!(self.disk.store.get_cached(Space::Records, key), Ok(Cached::Hit(_)))
     }
 
     /// The stored record of a key, to be sent to other nodes. Does not count towards R.
-    pub async fn carried(self: &Arc<Self>, place: &Place) -> Result<Option<Carried>, Refusal> {
+    pub(crate) async fn carried(
+        self: &Arc<Self>,
+        place: &Place,
+    ) -> Result<Option<Carried>, Refusal> {
         let purge = self.vnodes.purge_number(place.vnode);
         match self.load(place, |bytes| Summary::from_stored_bytes(&bytes).map(|_| bytes)).await {
             Ok(record) => Ok(record.map(|record| Carried { record, purge })),
@@ -188,7 +191,7 @@ impl Replica {
     }
 
     /// Reads a key's stored record after its pending changes have finished.
-    pub async fn carried_when_settled(
+    pub(crate) async fn carried_when_settled(
         self: &Arc<Self>,
         place: &Place,
     ) -> Result<Option<Carried>, Refusal> {
@@ -197,30 +200,30 @@ impl Replica {
     }
 
     /// The tree entry of the stored record; `None` if the record is unreadable.
-    pub async fn tree_entry(&self, place: &Place) -> Option<TreeEntry> {
+    pub(crate) async fn tree_entry(&self, place: &Place) -> Option<TreeEntry> {
         Some(TreeEntry::of(&self.outline(place).await?.record))
     }
 
     /// The stored record, without reading a value file; `None` if the record is unreadable. Does not count towards R.
-    pub async fn outline(&self, place: &Place) -> Option<Outline> {
+    pub(crate) async fn outline(&self, place: &Place) -> Option<Outline> {
         let loaded = self.load_from(Space::Outlines, place, |bytes| Outline::decode(&bytes)).await;
         Some(loaded.ok()?.unwrap_or_default().0)
     }
 
     /// The record of a key, for operators and for the early check of a condition. Does not count towards R.
-    pub async fn inspect(&self, place: &Place) -> Option<Record> {
+    pub(crate) async fn inspect(&self, place: &Place) -> Option<Record> {
         let loaded = self.load(place, Record::from_stored_bytes).await;
         loaded.ok().map(Option::unwrap_or_default)
     }
 
     /// Whether a vnode has all acknowledged data, except for keys in quarantine. Only then do its records count towards
     /// a quorum without further checks.
-    pub fn is_whole(&self, vnode: VnodeId) -> bool {
+    pub(crate) fn is_whole(&self, vnode: VnodeId) -> bool {
         self.is_whole_in(&self.vnodes.view(), vnode)
     }
 
     /// Like [`Self::is_whole`], by a view of the vnodes.
-    pub fn is_whole_in(&self, vnodes: &VnodesView, vnode: VnodeId) -> bool {
+    pub(crate) fn is_whole_in(&self, vnodes: &VnodesView, vnode: VnodeId) -> bool {
         let is_complete = !vnodes.is_incomplete(vnode)
             || self.runtime.instruments.has(PlantedBug::IncompleteCounts);
         is_complete && !self.is_uncompared(vnode)
@@ -275,7 +278,7 @@ impl Replica {
 }
 
 /// Prefetches the records of these keys, so that reading them one by one is fast. Does nothing for a single key.
-pub async fn warm(replica: &Replica, places: impl Iterator<Item = &Place>) {
+pub(crate) async fn warm(replica: &Replica, places: impl Iterator<Item = &Place>) {
     if places.size_hint().1.is_some_and(|most| most < 2) {
         return;
     }
@@ -284,14 +287,14 @@ pub async fn warm(replica: &Replica, places: impl Iterator<Item = &Place>) {
 }
 
 /// Prefetches the next records, in a loop that reads `places` one by one and is now at `index`.
-pub async fn warm_ahead(replica: &Replica, index: usize, places: &[Place]) {
+pub(crate) async fn warm_ahead(replica: &Replica, index: usize, places: &[Place]) {
     if let Some(next) = next_to_warm(index, places) {
         warm(replica, next.iter()).await;
     }
 }
 
 /// Like [`warm`], and also prefetches the keys' rows in their buckets' lists of changes.
-pub async fn warm_with_rows<'a>(
+pub(crate) async fn warm_with_rows<'a>(
     replica: &Replica,
     places: impl Iterator<Item = &'a Place> + Clone,
 ) {

@@ -17,7 +17,7 @@ const FORMAT: u8 = 1;
 
 /// How much of one replica was read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ReadSoFar {
+pub(crate) enum ReadSoFar {
     #[default]
     Nothing,
     UpTo(KeyPath),
@@ -26,7 +26,7 @@ pub enum ReadSoFar {
 
 /// The progress of one vnode.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Refilled {
+pub(crate) struct Refilled {
     ring: RingVersion,
     replicas: BTreeMap<(NodeId, DataIncarnation), ReadSoFar>,
 }
@@ -45,17 +45,17 @@ impl Refilled {
 
     /// Continues `earlier` in a layout. In another ring, all replicas are read again: they may have received more data.
     /// An aborted transition leaves the replicas and their data as they were.
-    pub fn go_on(earlier: Option<Self>, layout: &Layout) -> Self {
+    pub(crate) fn go_on(earlier: Option<Self>, layout: &Layout) -> Self {
         let ring = layout.state.ring_version();
         let replicas = earlier.filter(|it| it.ring == ring).map(|it| it.replicas);
         Self { ring, replicas: replicas.unwrap_or_default() }
     }
 
-    pub fn of(&self, peer: &Peer) -> ReadSoFar {
+    pub(crate) fn of(&self, peer: &Peer) -> ReadSoFar {
         self.replicas.get(&(peer.id.clone(), peer.incarnation)).cloned().unwrap_or_default()
     }
 
-    pub fn advance(&mut self, peer: &Peer, read: ReadSoFar) {
+    pub(crate) fn advance(&mut self, peer: &Peer, read: ReadSoFar) {
         self.replicas.insert((peer.id.clone(), peer.incarnation), read);
     }
 

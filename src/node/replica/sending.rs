@@ -14,15 +14,15 @@ use starling_types::{Bucket, KeyPath};
 type Bundles = Arc<Mutex<BTreeMap<u64, Vec<KeyPath>>>>;
 
 #[derive(Debug, Default)]
-pub struct Sending(Bundles);
+pub(crate) struct Sending(Bundles);
 
 /// Held while the records of a bundle are being sent.
 #[derive(Debug)]
-pub struct SendGuard(Bundles, u64);
+pub(crate) struct SendGuard(Bundles, u64);
 
 impl Sending {
     /// Marks records as being sent until the guard is dropped. The caller holds their keys' locks.
-    pub fn begin(&self, paths: Vec<KeyPath>) -> SendGuard {
+    pub(crate) fn begin(&self, paths: Vec<KeyPath>) -> SendGuard {
         let mut bundles = self.0.lock();
         let number = bundles.last_key_value().map_or(0, |(last, _)| last + 1);
         bundles.insert(number, paths);
@@ -30,13 +30,13 @@ impl Sending {
     }
 
     /// The keys among `paths` whose records are being sent.
-    pub fn among<'a>(&self, paths: impl Iterator<Item = &'a KeyPath>) -> HashSet<KeyPath> {
+    pub(crate) fn among<'a>(&self, paths: impl Iterator<Item = &'a KeyPath>) -> HashSet<KeyPath> {
         let asked: HashSet<&KeyPath> = paths.collect();
         self.0.lock().values().flatten().filter(|path| asked.contains(path)).cloned().collect()
     }
 
     /// Whether any record of a bucket is being sent.
-    pub fn has_key_of(&self, bucket: &Bucket) -> bool {
+    pub(crate) fn has_key_of(&self, bucket: &Bucket) -> bool {
         self.0.lock().values().flatten().any(|path| path.bucket == *bucket)
     }
 }

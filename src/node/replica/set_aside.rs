@@ -27,7 +27,7 @@ const NAME_SUFFIX: &str = ".ndjson";
 impl Replica {
     /// Writes the bucket's values, from records and from hints, into a file. Writes no file if there are none, or if this
     /// directory has missed a real drop of the bucket.
-    pub async fn set_aside(&self, layout: &Layout, bucket: &Bucket) -> anyhow::Result<()> {
+    pub(crate) async fn set_aside(&self, layout: &Layout, bucket: &Bucket) -> anyhow::Result<()> {
         let features = &layout.state.features;
         let Some(past) = features.unasked_since(bucket, self.last_drop()) else { return Ok(()) };
         let (settings, store) = (&self.runtime.settings, &self.disk.store);
@@ -80,7 +80,7 @@ impl Replica {
     }
 
     /// Raises an alarm for each file of [`Self::set_aside`] that no operator has removed yet.
-    pub async fn report_set_aside(&self) {
+    pub(crate) async fn report_set_aside(&self) {
         let names = self.disk.store.file_names().await.unwrap_or_default();
         for name in
             names.iter().filter(|it| it.starts_with(NAME_PREFIX) && it.ends_with(NAME_SUFFIX))

@@ -69,13 +69,13 @@ impl Staged {
     }
 
     /// Whether a value is written. Deletions write none, nor do expired values that have given up their bytes.
-    pub fn stores_a_value(&self) -> bool {
+    pub(super) fn stores_a_value(&self) -> bool {
         matches!(self.act, Act::Put(_))
             && !self.changed.record.heads().all(|head| head.deleted || head.is_deletion())
     }
 
     /// The change of the record's tree entry, relative to the entry in the indexes.
-    pub fn in_indexes(&self) -> TreeEntryChange {
+    pub(super) fn in_indexes(&self) -> TreeEntryChange {
         let before = match self.changed.health {
             Health::WrongTreeEntry(indexed) => indexed,
             _ => self.changed.before,

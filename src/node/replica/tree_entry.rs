@@ -22,7 +22,7 @@ const DELETED_FORMAT: u8 = 1;
 
 /// The kind of a key's record, and its digest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum TreeEntry {
+pub(crate) enum TreeEntry {
     /// No record.
     #[default]
     Absent,
@@ -39,7 +39,7 @@ pub enum TreeEntry {
 
 /// The dates of a record, in ms since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Dates {
+pub(crate) struct Dates {
     /// The record may be purged from this date on.
     pub from_ms: u64,
     /// The expiry of its last value, which is never later; 0 if it has no value.
@@ -48,7 +48,7 @@ pub struct Dates {
 
 /// The kind of a record that will be purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DeletedKind {
+pub(crate) enum DeletedKind {
     Tombstones,
     Husk,
     /// Versions that may be purged from the date in the entry's key. Needs feature level 1.
@@ -61,7 +61,7 @@ pub enum DeletedKind {
 
 /// An entry of `Space::Deletes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Deleted {
+pub(crate) struct Deleted {
     pub kind: DeletedKind,
     /// The digest of the record that this entry describes.
     pub digest: u64,
@@ -70,28 +70,28 @@ pub struct Deleted {
 }
 
 impl Deleted {
-    pub fn decode(value: &[u8]) -> Result<Self, frame::FrameError> {
+    pub(crate) fn decode(value: &[u8]) -> Result<Self, frame::FrameError> {
         frame::decode(value, DELETED_FORMAT)
     }
 
     /// Whether a stored entry is of the kind [`DeletedKind::Expiring`].
-    pub fn is_expiring(value: &[u8]) -> bool {
+    pub(crate) fn is_expiring(value: &[u8]) -> bool {
         Self::decode(value).is_ok_and(|deleted| deleted.kind == DeletedKind::Expiring)
     }
 
-    pub fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         frame::encode(DELETED_FORMAT, self)
     }
 }
 
 impl TreeEntry {
     /// The tree entry of a record or its summary.
-    pub fn of<E: Entry>(record: &Survivors<E>) -> Self {
+    pub(crate) fn of<E: Entry>(record: &Survivors<E>) -> Self {
         Self::with_digest(record, record.digest())
     }
 
     /// The tree entry of a record whose digest is known.
-    pub fn with_digest<E: Entry>(record: &Survivors<E>, digest: u64) -> Self {
+    pub(crate) fn with_digest<E: Entry>(record: &Survivors<E>, digest: u64) -> Self {
         if record.is_absent() {
             Self::Absent
         } else if record.is_husk() {
@@ -109,7 +109,7 @@ impl TreeEntry {
     }
 
     /// The digest in the tree.
-    pub const fn in_tree(self) -> Option<u64> {
+    pub(crate) const fn in_tree(self) -> Option<u64> {
         match self {
             Self::Live(digest) | Self::Dated(digest, _) | Self::Tombstones(digest) => Some(digest),
             Self::Absent | Self::Husk(_) => None,
@@ -117,7 +117,7 @@ impl TreeEntry {
     }
 
     /// The kind and digest for the record's entry in `Space::Deletes`, if it has one.
-    pub const fn deleted(self) -> Option<(DeletedKind, u64)> {
+    pub(crate) const fn deleted(self) -> Option<(DeletedKind, u64)> {
         match self {
             Self::Tombstones(digest) => Some((DeletedKind::Tombstones, digest)),
             Self::Dated(digest, _) => Some((DeletedKind::Dated, digest)),
@@ -127,7 +127,7 @@ impl TreeEntry {
     }
 
     /// The key of its entry in `Space::Deletes`, if it has one.
-    pub fn entry_key(self, place: &Place) -> Option<Bytes> {
+    pub(crate) fn entry_key(self, place: &Place) -> Option<Bytes> {
         match self {
             Self::Dated(_, dates) => Some(dated_key(dates.from_ms, place.key())),
             Self::Tombstones(_) | Self::Husk(_) => Some(place.key().clone()),
@@ -136,7 +136,7 @@ impl TreeEntry {
     }
 
     /// When the record's last value expires. `None` if it has no value, or one that never expires.
-    pub const fn expiry_ms(self) -> Option<u64> {
+    pub(crate) const fn expiry_ms(self) -> Option<u64> {
         match self {
             Self::Dated(_, Dates { expiry_ms, .. }) if expiry_ms > 0 => Some(expiry_ms),
             _ => None,
@@ -144,12 +144,12 @@ impl TreeEntry {
     }
 
     /// Whether this key of `Space::Deletes` belongs to the record.
-    pub fn has_entry(self, place: &Place, key: &Bytes) -> bool {
+    pub(crate) fn has_entry(self, place: &Place, key: &Bytes) -> bool {
         [self.entry_key(place), self.expiry_key(place)].iter().flatten().any(|own| own == key)
     }
 
     /// The key of its entry of the kind [`DeletedKind::Expiring`], if it needs one.
-    pub fn expiry_key(self, place: &Place) -> Option<Bytes> {
+    pub(crate) fn expiry_key(self, place: &Place) -> Option<Bytes> {
         let Self::Dated(_, Dates { from_ms, expiry_ms }) = self else { return None };
         (0 < expiry_ms && expiry_ms < from_ms).then(|| dated_key(expiry_ms, place.key()))
     }
@@ -157,19 +157,19 @@ impl TreeEntry {
 
 /// A record's tree entry before and after a change.
 #[derive(Clone, Copy, Debug)]
-pub struct TreeEntryChange {
+pub(crate) struct TreeEntryChange {
     pub before: TreeEntry,
     pub after: TreeEntry,
 }
 
 /// The leaf of a key in its vnode's tree.
-pub fn leaf_of(shape: Shape, path: &KeyPath) -> LeafIndex {
+pub(crate) fn leaf_of(shape: Shape, path: &KeyPath) -> LeafIndex {
     shape.leaf_of(token_of(path))
 }
 
 /// Encodes a digest for `Space::Trees`, with a checksum. `after_drop` is the number of the drop that has left old digests
 /// of the bucket behind, or 0.
-pub fn encode_digest(key: &[u8], digest: u64, after_drop: u64) -> Bytes {
+pub(crate) fn encode_digest(key: &[u8], digest: u64, after_drop: u64) -> Bytes {
     let mut value = Vec::with_capacity(if after_drop == 0 { 16 } else { 24 });
     value.extend_from_slice(&digest.to_be_bytes());
     value.extend_from_slice(&check_of(key, digest, after_drop).to_be_bytes());
@@ -180,12 +180,12 @@ pub fn encode_digest(key: &[u8], digest: u64, after_drop: u64) -> Bytes {
 }
 
 /// The digest in a value of `Space::Trees`; `None` if the value is damaged.
-pub fn decode_digest(key: &[u8], value: &[u8]) -> Option<u64> {
+pub(crate) fn decode_digest(key: &[u8], value: &[u8]) -> Option<u64> {
     decode_digest_with_drop(key, value).map(|(digest, _)| digest)
 }
 
 /// The reverse of [`encode_digest`]: the digest and `after_drop`.
-pub fn decode_digest_with_drop(key: &[u8], value: &[u8]) -> Option<(u64, u64)> {
+pub(crate) fn decode_digest_with_drop(key: &[u8], value: &[u8]) -> Option<(u64, u64)> {
     let (digest, rest) = value.split_first_chunk::<8>()?;
     let (check, rest) = rest.split_first_chunk::<8>()?;
     let digest = u64::from_be_bytes(*digest);
@@ -199,7 +199,7 @@ fn check_of(key: &[u8], digest: u64, after_drop: u64) -> u64 {
 
 impl TreeEntryChange {
     /// The value to XOR into the hash of the key's leaf; 0 if the digest is unchanged.
-    pub fn of_leaf(self, place: &Place) -> u64 {
+    pub(crate) fn of_leaf(self, place: &Place) -> u64 {
         let (before, after) = (self.before.in_tree(), self.after.in_tree());
         if before == after { 0 } else { change_hash(place.path_bytes(), before, after) }
     }

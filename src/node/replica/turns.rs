@@ -29,7 +29,7 @@ const OVERTAKES_AFTER: Duration = Duration::from_millis(500);
 const MANY: usize = 1_024;
 
 #[derive(Debug, Default)]
-pub struct Turns {
+pub(crate) struct Turns {
     keys: Arc<Mutex<Keys>>,
 }
 
@@ -66,14 +66,14 @@ struct Waiter {
 
 /// A turn serves all writes that wait for the key at one minter, or one write that goes alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TurnKind {
+pub(crate) enum TurnKind {
     Round,
     Alone,
 }
 
 /// Why a writer got no turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoTurn {
+pub(crate) enum NoTurn {
     /// The deadline has passed. The writer may go on without a turn.
     TimedOut,
     /// Too many writes of the key go alone. The write must fail, or it would delay the rounds at the key's lock.
@@ -91,7 +91,7 @@ enum Writer {
 
 /// The turn of a write that this node mints. Dropping it ends the turn.
 #[derive(Debug)]
-pub struct OwnTurn {
+pub(crate) struct OwnTurn {
     /// `None` once the turn has ended.
     keys: Option<Arc<Mutex<Keys>>>,
     path: KeyPath,
@@ -100,7 +100,7 @@ pub struct OwnTurn {
 
 impl Turns {
     /// Takes the turn of each key that has none. Returns for each key whether it did.
-    pub fn take_free<'a>(
+    pub(crate) fn take_free<'a>(
         &self,
         paths: impl IntoIterator<Item = &'a KeyPath>,
         writer: &RequestId,
@@ -114,7 +114,7 @@ impl Turns {
     ///
     /// # Errors
     /// [`NoTurn`].
-    pub async fn take(
+    pub(crate) async fn take(
         &self,
         path: &KeyPath,
         writer: &RequestId,
@@ -159,7 +159,7 @@ impl Turns {
     }
 
     /// Like [`Turns::take_free`], for writes that this node mints.
-    pub fn take_own_free<'a>(
+    pub(crate) fn take_own_free<'a>(
         &self,
         paths: impl IntoIterator<Item = &'a KeyPath>,
     ) -> Vec<Option<OwnTurn>> {
@@ -181,7 +181,7 @@ impl Turns {
     ///
     /// # Errors
     /// [`NoTurn`].
-    pub async fn take_own(
+    pub(crate) async fn take_own(
         &self,
         path: &KeyPath,
         kind: TurnKind,
@@ -195,7 +195,7 @@ impl Turns {
     }
 
     /// Ends the turns that another node's writes have.
-    pub fn end<'a>(
+    pub(crate) fn end<'a>(
         &self,
         paths: impl IntoIterator<Item = &'a KeyPath>,
         writer: Option<&RequestId>,
@@ -207,7 +207,7 @@ impl Turns {
     }
 
     /// Does the same as dropping these turns, under one lock.
-    pub fn end_own(&self, turns: impl Iterator<Item = OwnTurn>) {
+    pub(crate) fn end_own(&self, turns: impl Iterator<Item = OwnTurn>) {
         let mut keys = self.keys.lock();
         for mut own in turns {
             own.keys = None;

@@ -26,7 +26,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
 const LISTS_WAIT_FOR: Duration = Duration::from_secs(5);
 
 /// Fetches a key from other replicas, and merges their records.
-pub trait FetchKey: Send + Sync {
+pub(crate) trait FetchKey: Send + Sync {
     fn fetch_key(
         self: Arc<Self>,
         place: Place,
@@ -35,7 +35,7 @@ pub trait FetchKey: Send + Sync {
     ) -> BoxFuture<'static, ()>;
 }
 
-pub struct Uncompared {
+pub(crate) struct Uncompared {
     /// Lets reads skip the lock once all vnodes are compared.
     is_any: AtomicBool,
     /// The replicas that each vnode has yet to be compared with.
@@ -54,7 +54,7 @@ impl Default for Uncompared {
 
 impl Uncompared {
     /// Counts all shared vnodes as uncompared. To be called once, before the node serves.
-    pub fn begin(&self, layout: &Layout, fetcher: Weak<dyn FetchKey>) {
+    pub(crate) fn begin(&self, layout: &Layout, fetcher: Weak<dyn FetchKey>) {
         drop(self.fetcher.set(fetcher));
         self.since.get_or_init(Instant::now);
         self.left.change(|left| {
@@ -69,12 +69,12 @@ impl Uncompared {
     }
 
     /// Whether any vnode is uncompared.
-    pub fn is_any(&self) -> bool {
+    pub(crate) fn is_any(&self) -> bool {
         self.is_any.load(Ordering::Relaxed)
     }
 
     /// Records that a comparison of these vnodes with `node` has finished since startup.
-    pub fn compared(&self, node: &NodeId, vnodes: &[VnodeId]) {
+    pub(crate) fn compared(&self, node: &NodeId, vnodes: &[VnodeId]) {
         if !self.is_any() {
             return;
         }

@@ -19,13 +19,13 @@ pub(super) struct VnodeWalk {
 }
 
 impl VnodeWalk {
-    pub fn new(vnode: VnodeId) -> Self {
+    pub(super) fn new(vnode: VnodeId) -> Self {
         Self { vnode, next: Bytes::new(), is_in_wanted: false }
     }
 
     /// The next wanted records, possibly none. `first_from` gives the first wanted bucket from a name on. The walk has
     /// ended if the page has no `next`.
-    pub async fn next_page(
+    pub(super) async fn next_page(
         &mut self,
         store: &dyn Store,
         limit: ScanLimit,

@@ -81,7 +81,7 @@ impl Meta {
 
 /// How the purge number under which a record was read compares with the vnode's own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PurgeStanding {
+pub(crate) enum PurgeStanding {
     /// Equal: the record may be merged.
     Current,
     /// Lower: the record may be older than a purge.
@@ -94,14 +94,14 @@ pub enum PurgeStanding {
 
 /// The actor that mints at a vnode, and its floor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Minter {
+pub(crate) struct Minter {
     pub actor: ActorId,
     pub floor: u64,
 }
 
 /// Why an actor is retired; the name is the metric's label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Retirement {
+pub(crate) enum Retirement {
     UncleanStop,
     FailedBatch,
     CorruptRecord,
@@ -109,7 +109,7 @@ pub enum Retirement {
 }
 
 impl Retirement {
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::UncleanStop => "unclean-stop",
             Self::FailedBatch => "failed-batch",
@@ -120,7 +120,7 @@ impl Retirement {
 }
 
 /// The metadata of this node's vnodes.
-pub struct Vnodes {
+pub(crate) struct Vnodes {
     disk: Arc<Disk>,
     boot: BootNumber,
     /// Copied on a change if a view of it exists.
@@ -138,26 +138,26 @@ pub struct Vnodes {
 }
 
 /// The metadata of all vnodes at one moment.
-pub struct VnodesView(Arc<HashMap<VnodeId, Meta>>);
+pub(crate) struct VnodesView(Arc<HashMap<VnodeId, Meta>>);
 
 impl VnodesView {
-    pub fn current(&self, vnode: VnodeId) -> Option<Minter> {
+    pub(crate) fn current(&self, vnode: VnodeId) -> Option<Minter> {
         let meta = self.0.get(&vnode)?;
         meta.actor.map(|(actor, _)| Minter { actor, floor: meta.floor })
     }
 
-    pub fn purge_number(&self, vnode: VnodeId) -> PurgeNumber {
+    pub(crate) fn purge_number(&self, vnode: VnodeId) -> PurgeNumber {
         self.0.get(&vnode).map(|meta| meta.purge).unwrap_or_default()
     }
 
-    pub fn is_incomplete(&self, vnode: VnodeId) -> bool {
+    pub(crate) fn is_incomplete(&self, vnode: VnodeId) -> bool {
         self.0.get(&vnode).is_some_and(|meta| meta.is_incomplete)
     }
 }
 
 impl Vnodes {
     /// Loads the metadata. Actors from before the present era count as retired.
-    pub async fn load(runtime: &Runtime, disk: &Arc<Disk>) -> Result<Self, DirectoryError> {
+    pub(crate) async fn load(runtime: &Runtime, disk: &Arc<Disk>) -> Result<Self, DirectoryError> {
         let (boot, era) = (runtime.opened.boot.this.number, runtime.opened.actor_era);
         let mut metas = HashMap::default();
         for (key, value) in disk.directory().all(Space::Vnodes).await? {
@@ -184,7 +184,7 @@ impl Vnodes {
 
     /// Creates and persists an actor for each of these vnodes that has none. After a start, all vnodes may lack one.
     /// They share one batch, so that the first writes wait for one fsync instead of one per vnode.
-    pub async fn draw_actors(
+    pub(crate) async fn draw_actors(
         &self,
         vnodes: impl IntoIterator<Item = VnodeId>,
         random: &Randomness,
@@ -212,12 +212,12 @@ impl Vnodes {
     }
 
     /// The actor that mints at this vnode, if there is one.
-    pub fn current(&self, vnode: VnodeId) -> Option<Minter> {
+    pub(crate) fn current(&self, vnode: VnodeId) -> Option<Minter> {
         self.view().current(vnode)
     }
 
     /// The metadata of all vnodes as it is now, for work on many keys.
-    pub fn view(&self) -> VnodesView {
+    pub(crate) fn view(&self) -> VnodesView {
         VnodesView(Arc::clone(&self.metas.lock()))
     }
 
@@ -233,7 +233,7 @@ impl Vnodes {
     }
 
     /// Retires actors on disk too, fsynced: some history of their vnodes is about to be dropped.
-    pub async fn retire_for_good(&self, vnodes: &[VnodeId]) -> Result<(), CommitError> {
+    pub(crate) async fn retire_for_good(&self, vnodes: &[VnodeId]) -> Result<(), CommitError> {
         let _changing = self.changing.lock().await;
         let minting = vnodes.iter().filter(|vnode| self.current(**vnode).is_some());
         let retired: Vec<(VnodeId, Meta)> =
@@ -247,7 +247,7 @@ impl Vnodes {
 
     /// Retires the actors of all vnodes, and returns how many there were. The caller has persisted
     /// the new era.
-    pub fn retire_all(&self) -> usize {
+    pub(crate) fn retire_all(&self) -> usize {
         self.with(|metas| {
             let had_one = metas.values_mut().filter_map(|meta| {
                 meta.floor = 0;
@@ -258,12 +258,12 @@ impl Vnodes {
     }
 
     /// Whether acknowledged data may be missing.
-    pub fn is_incomplete(&self, vnode: VnodeId) -> bool {
+    pub(crate) fn is_incomplete(&self, vnode: VnodeId) -> bool {
         self.meta(vnode).is_incomplete
     }
 
     /// The vnodes that may lack acknowledged data, sorted.
-    pub fn incomplete(&self) -> Vec<VnodeId> {
+    pub(crate) fn incomplete(&self) -> Vec<VnodeId> {
         self.with(|metas| {
             let incomplete = metas.iter().filter(|(_, meta)| meta.is_incomplete);
             let mut incomplete: Vec<VnodeId> = incomplete.map(|(vnode, _)| *vnode).collect();
@@ -273,7 +273,7 @@ impl Vnodes {
     }
 
     /// Marks vnodes as incomplete: at once in memory, fsynced when it returns.
-    pub async fn mark_incomplete(
+    pub(crate) async fn mark_incomplete(
         &self,
         vnodes: impl IntoIterator<Item = VnodeId>,
     ) -> Result<(), CommitError> {
@@ -295,13 +295,13 @@ impl Vnodes {
     }
 
     /// The progress of an incomplete vnode. Call this after [`Vnodes::findings`].
-    pub fn refilled(&self, vnode: VnodeId) -> Option<Refilled> {
+    pub(crate) fn refilled(&self, vnode: VnodeId) -> Option<Refilled> {
         self.with(|_| self.refilled.lock().get(&vnode).cloned())
     }
 
     /// Keeps the progress of an incomplete vnode, unless more data loss was detected since `findings`. Returns whether it
     /// has. This needs no fsync: the records before it are earlier in the log.
-    pub async fn keep_refilled(
+    pub(crate) async fn keep_refilled(
         &self,
         vnode: VnodeId,
         refilled: &Refilled,
@@ -323,13 +323,17 @@ impl Vnodes {
 
     /// How often data was found missing. A repair notes this when it begins, for
     /// [`Vnodes::mark_complete`].
-    pub fn findings(&self) -> u64 {
+    pub(crate) fn findings(&self) -> u64 {
         self.findings.load(Ordering::SeqCst)
     }
 
     /// Durably marks a vnode as complete, unless more data loss was detected during its repair. `findings` is the count
     /// of losses from when the repair began. Returns whether the vnode is complete now.
-    pub async fn mark_complete(&self, vnode: VnodeId, findings: u64) -> Result<bool, CommitError> {
+    pub(crate) async fn mark_complete(
+        &self,
+        vnode: VnodeId,
+        findings: u64,
+    ) -> Result<bool, CommitError> {
         let _changing = self.changing.lock().await;
         if self.findings() != findings {
             return Ok(false);
@@ -357,19 +361,19 @@ impl Vnodes {
     }
 
     /// The vnodes that have metadata.
-    pub fn known(&self) -> BTreeSet<VnodeId> {
+    pub(crate) fn known(&self) -> BTreeSet<VnodeId> {
         self.with(|metas| metas.keys().copied().collect())
     }
 
     /// Forgets a vnode that was dropped on disk: its actor never mints again.
-    pub fn forget(&self, vnode: VnodeId) {
+    pub(crate) fn forget(&self, vnode: VnodeId) {
         self.with(|metas| metas.remove(&vnode));
         self.refilled.lock().remove(&vnode);
     }
 
     /// Raises the floors of actors to these counters, fsynced. Memory is updated first, because a floor in memory may
     /// be too high but never too low. Skips actors that have been replaced.
-    pub async fn raise_floors(
+    pub(crate) async fn raise_floors(
         &self,
         floors: &BTreeMap<(VnodeId, ActorId), u64>,
     ) -> Result<(), CommitError> {

@@ -50,7 +50,7 @@ const WAITS: u32 = 8;
 
 /// Tracks the client requests on which this node works, as coordinator or for a peer.
 #[derive(Debug)]
-pub struct Clients {
+pub(crate) struct Clients {
     in_flight: AtomicUsize,
     begun: AtomicU64,
     latencies: Latencies,
@@ -85,7 +85,7 @@ struct Strain {
 }
 
 /// A guard that counts a client's request as in flight.
-pub struct Serving<'a> {
+pub(crate) struct Serving<'a> {
     clients: &'a Clients,
     /// Set if the request is timed.
     begun: Option<Instant>,
@@ -93,26 +93,26 @@ pub struct Serving<'a> {
 
 impl Clients {
     /// Counts work for a client until the result is dropped.
-    pub fn serve(&self) -> Serving<'_> {
+    pub(crate) fn serve(&self) -> Serving<'_> {
         self.in_flight.fetch_add(1, Relaxed);
         self.begun.fetch_add(1, Relaxed);
         Serving { clients: self, begun: None }
     }
 
     /// Like [`Self::serve`], but also records the latency. Use it for a whole client read or write.
-    pub fn serve_timed(&self) -> Serving<'_> {
+    pub(crate) fn serve_timed(&self) -> Serving<'_> {
         let mut serving = self.serve();
         serving.begun = Some(Instant::now());
         serving
     }
 
     /// Whether more than one request is being served.
-    pub fn are_several(&self) -> bool {
+    pub(crate) fn are_several(&self) -> bool {
         self.in_flight.load(Relaxed) > 1
     }
 
     /// How many requests have begun so far.
-    pub fn begun(&self) -> u64 {
+    pub(crate) fn begun(&self) -> u64 {
         self.begun.load(Relaxed)
     }
 
@@ -128,7 +128,7 @@ impl Clients {
     }
 
     /// The strain to report to a peer that does background work. `None` if no client was served lately.
-    pub fn report(&self) -> Option<f64> {
+    pub(crate) fn report(&self) -> Option<f64> {
         let (own, begun) = (self.own_strain(), self.begun());
         let last_report = &mut self.strain.lock().last_report;
         if last_report.0 != begun {
@@ -138,7 +138,7 @@ impl Clients {
     }
 
     /// Records the strain that a peer has reported.
-    pub fn record_peer(&self, theirs: f64) {
+    pub(crate) fn record_peer(&self, theirs: f64) {
         let mut strain = self.strain.lock();
         strain.peer_served = Some(Instant::now());
         if theirs >= strain.heard() {

@@ -7,7 +7,7 @@ use starling_types::LayoutVersion;
 
 /// The cluster state in which a copy was made.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct CopiedIn {
+pub(crate) struct CopiedIn {
     pub state: StateStamp,
     layout_version: LayoutVersion,
     /// The copy may also have data of the layout before.
@@ -20,7 +20,7 @@ pub struct CopiedIn {
 }
 
 impl CopiedIn {
-    pub fn new(state: &ClusterState, written_ms: Option<u64>) -> Self {
+    pub(crate) fn new(state: &ClusterState, written_ms: Option<u64>) -> Self {
         Self {
             state: state.stamp(),
             layout_version: state.layout_version,
@@ -32,7 +32,7 @@ impl CopiedIn {
     }
 
     /// How many transitions have moved data since. 0 after a forced recovery, which may have lost what the copy has.
-    pub fn missed_transitions(&self, now: &ClusterState) -> u64 {
+    pub(crate) fn missed_transitions(&self, now: &ClusterState) -> u64 {
         match now.recovery == self.state.recovery {
             true => now.layout_version.get().saturating_sub(self.layout_version.get()),
             false => 0,
@@ -41,17 +41,17 @@ impl CopiedIn {
 
     /// Whether a bucket may have left a vnode of the copy, and have returned. That takes two transitions, or the abort
     /// of one.
-    pub fn may_have_missed_a_return(&self, now: &ClusterState) -> bool {
+    pub(crate) fn may_have_missed_a_return(&self, now: &ClusterState) -> bool {
         let may_be_aborted = self.moves_buckets && !self.is_of_running_transition(now);
         let moves = self.missed_transitions(now) + u64::from(self.has_formers);
         now.recovery == self.state.recovery && (moves >= 2 || may_be_aborted)
     }
 
-    pub fn has_layout_of(&self, now: &ClusterState) -> bool {
+    pub(crate) fn has_layout_of(&self, now: &ClusterState) -> bool {
         (self.layout_version, self.transition) == (now.layout_version, now.transition_id())
     }
 
-    pub fn is_of_running_transition(&self, now: &ClusterState) -> bool {
+    pub(crate) fn is_of_running_transition(&self, now: &ClusterState) -> bool {
         self.transition.is_some() && self.transition == now.transition_id()
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use starling_types::NodeId;
 
 #[derive(Debug, Default)]
-pub struct Due {
+pub(crate) struct Due {
     /// A vnode has become incomplete, or a record was found damaged.
     pub refill: Notify,
     /// A hint may be deliverable.
@@ -21,7 +21,7 @@ pub struct Due {
 }
 
 /// A guard that triggers a repair when it is dropped.
-pub struct RefillDue<'a>(pub &'a Due);
+pub(crate) struct RefillDue<'a>(pub &'a Due);
 
 impl Drop for RefillDue<'_> {
     fn drop(&mut self) {
@@ -31,17 +31,17 @@ impl Drop for RefillDue<'_> {
 
 impl Due {
     /// Triggers the repair of incomplete vnodes and damaged records.
-    pub fn refill_now(&self) {
+    pub(crate) fn refill_now(&self) {
         self.refill.notify_one();
     }
 
     /// Triggers hint delivery: a node may be back, or other nodes hold its keys now.
-    pub fn hand_off(&self) {
+    pub(crate) fn hand_off(&self) {
         self.handing_off.notify_one();
     }
 
     /// Triggers a comparison of all vnodes shared with a node, or with every node.
-    pub fn compare(&self, node: Option<&NodeId>) {
+    pub(crate) fn compare(&self, node: Option<&NodeId>) {
         let mut comparisons = self.comparisons.lock();
         comparisons.insert(node.cloned(), Instant::now());
         drop(comparisons);
@@ -49,12 +49,12 @@ impl Due {
     }
 
     /// Makes anti-entropy recompute which comparisons are due.
-    pub fn compare_soon(&self) {
+    pub(crate) fn compare_soon(&self) {
         self.comparing.notify_one();
     }
 
     /// The comparisons that were asked for since the last call.
-    pub fn take_comparisons(&self) -> BTreeMap<Option<NodeId>, Instant> {
+    pub(crate) fn take_comparisons(&self) -> BTreeMap<Option<NodeId>, Instant> {
         std::mem::take(&mut *self.comparisons.lock())
     }
 }

@@ -12,7 +12,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 /// A time in which this node takes the same nodes for sick.
 #[derive(Debug, Default)]
-pub struct Generation {
+pub(crate) struct Generation {
     /// This node is stepping aside or returning, so writes wait for the next generation.
     pub is_paused: bool,
     /// `None` for the first generation.
@@ -22,24 +22,24 @@ pub struct Generation {
 }
 
 /// Delays [`Generations::drain`] until it is dropped.
-pub type MintGuard = TaskTrackerToken;
+pub(crate) type MintGuard = TaskTrackerToken;
 
 impl Generation {
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.end.is_cancelled()
     }
 
     /// Whether the order of the replicas has changed within this time.
-    pub fn is_younger_than(&self, age: Duration) -> bool {
+    pub(crate) fn is_younger_than(&self, age: Duration) -> bool {
         self.begun.is_some_and(|begun| begun.elapsed() < age)
     }
 
-    pub async fn ended(&self) {
+    pub(crate) async fn ended(&self) {
         self.end.cancelled().await;
     }
 
     /// Waits for `work`. Drops it, and returns `None`, if it is not ready by the end of the generation.
-    pub async fn interrupt<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn interrupt<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             done = work => Some(done),
@@ -48,13 +48,13 @@ impl Generation {
     }
 
     /// Call this before the check that the generation has not ended. Keep the guard until the writes have their outcomes.
-    pub fn begin_mint(&self) -> MintGuard {
+    pub(crate) fn begin_mint(&self) -> MintGuard {
         self.mints.token()
     }
 }
 
 #[derive(Debug, Default)]
-pub struct Generations(Mutex<Succession>);
+pub(crate) struct Generations(Mutex<Succession>);
 
 #[derive(Debug, Default)]
 struct Succession {
@@ -64,16 +64,16 @@ struct Succession {
 }
 
 /// Holds new writes back until it is dropped.
-pub struct WritePause<'a>(&'a Generations);
+pub(crate) struct WritePause<'a>(&'a Generations);
 
 impl Generations {
     /// Call this before reading any node's health.
-    pub fn current(&self) -> Arc<Generation> {
+    pub(crate) fn current(&self) -> Arc<Generation> {
         Arc::clone(&self.0.lock().current)
     }
 
     /// Calls `change`, and begins a new generation if it returns true. Other threads see both or neither.
-    pub fn advance_if(&self, change: impl FnOnce() -> bool) {
+    pub(crate) fn advance_if(&self, change: impl FnOnce() -> bool) {
         let mut succession = self.0.lock();
         if change() {
             let is_paused = succession.current.is_paused;
@@ -81,7 +81,7 @@ impl Generations {
         }
     }
 
-    pub fn pause(&self) -> WritePause<'_> {
+    pub(crate) fn pause(&self) -> WritePause<'_> {
         let mut succession = self.0.lock();
         debug_assert!(!succession.current.is_paused, "only one task pauses writes");
         succession.advance(true);
@@ -89,7 +89,7 @@ impl Generations {
     }
 
     /// Waits until the minted writes of all ended generations have their outcomes.
-    pub async fn drain(&self) {
+    pub(crate) async fn drain(&self) {
         let draining = self.0.lock().draining.clone();
         for generation in draining {
             generation.mints.wait().await;

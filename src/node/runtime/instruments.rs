@@ -515,19 +515,19 @@ pub struct MintedWrite {
 }
 
 /// Called for every mint, once its batch is queued.
-pub type MintWitness = Arc<dyn Fn(&MintedWrite) + Send + Sync>;
+pub(crate) type MintWitness = Arc<dyn Fn(&MintedWrite) + Send + Sync>;
 
 /// Called for every version that was minted, but refused before it was stored anywhere.
-pub type DiscardWitness = Arc<dyn Fn(Dot) + Send + Sync>;
+pub(crate) type DiscardWitness = Arc<dyn Fn(Dot) + Send + Sync>;
 
 /// Called for every replica that missed the write with this key and dot, once its hint is stored.
-pub type UntakenWitness = Arc<dyn Fn(&NodeId, &KeyPath, Dot) + Send + Sync>;
+pub(crate) type UntakenWitness = Arc<dyn Fn(&NodeId, &KeyPath, Dot) + Send + Sync>;
 
 /// Called for every cluster state that the node adopts.
-pub type AdoptedWitness = Arc<dyn Fn(&StateStamp) + Send + Sync>;
+pub(crate) type AdoptedWitness = Arc<dyn Fn(&StateStamp) + Send + Sync>;
 
 /// Called for every successful read, with the full context of the returned record. The client's token may cover less.
-pub type ShowWitness = Arc<dyn Fn(&RequestId, &KeyPath, &Context) + Send + Sync>;
+pub(crate) type ShowWitness = Arc<dyn Fn(&RequestId, &KeyPath, &Context) + Send + Sync>;
 
 #[derive(Clone, Default)]
 pub struct Instruments {

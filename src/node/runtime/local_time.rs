@@ -21,13 +21,13 @@ const MAX_BEHIND_MS: u64 = 10_000;
 
 /// A node's local time, in ms since 1970 if its wall clock is right.
 #[derive(Clone, Copy)]
-pub struct LocalTime<'a> {
+pub(crate) struct LocalTime<'a> {
     clock: &'a dyn Clock,
     reading: &'a LastReading,
 }
 
 /// The state of local time; `None` before the first reading.
-pub type LastReading = Mutex<Option<ClockReading>>;
+pub(crate) type LastReading = Mutex<Option<ClockReading>>;
 
 /// A simultaneous reading of the wall clock and the monotonic clock.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +48,7 @@ impl Moment {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct ClockReading {
+pub(crate) struct ClockReading {
     /// Local time continues from this moment.
     base: Moment,
     latest: Moment,
@@ -65,30 +65,30 @@ impl ClockReading {
 }
 
 impl<'a> LocalTime<'a> {
-    pub const fn new(clock: &'a dyn Clock, reading: &'a LastReading) -> Self {
+    pub(crate) const fn new(clock: &'a dyn Clock, reading: &'a LastReading) -> Self {
         Self { clock, reading }
     }
 
     /// The date for items that are stored now.
-    pub fn now_ms(self) -> u64 {
+    pub(crate) fn now_ms(self) -> u64 {
         self.read().now_ms()
     }
 
     /// The time from which an item with this date ages. This is the date itself, unless it lies in the future or before
     /// a forward jump of the wall clock.
-    pub fn counts_from(self, date_ms: u64) -> u64 {
+    pub(crate) fn counts_from(self, date_ms: u64) -> u64 {
         let reading = self.read();
         date_ms.clamp(reading.counts_from_ms, reading.now_ms())
     }
 
     /// A lower bound on the age of an item with this date, in ms.
-    pub fn age_ms(self, date_ms: u64) -> u64 {
+    pub(crate) fn age_ms(self, date_ms: u64) -> u64 {
         let reading = self.read();
         reading.now_ms() - date_ms.clamp(reading.counts_from_ms, reading.now_ms())
     }
 
     /// For how long the wall clock has run without a jump forward, even to a time that it has shown before.
-    pub fn since_jump(self) -> Duration {
+    pub(crate) fn since_jump(self) -> Duration {
         let reading = self.read();
         reading.latest.steady.saturating_sub(reading.jumped_at)
     }
@@ -117,7 +117,7 @@ impl<'a> LocalTime<'a> {
 
 impl Runtime {
     /// The clock with which this node dates stored items.
-    pub fn time(&self) -> LocalTime<'_> {
+    pub(crate) fn time(&self) -> LocalTime<'_> {
         LocalTime::new(&*self.clock, self.pulse.last_reading())
     }
 }

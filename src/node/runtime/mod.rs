@@ -1,22 +1,22 @@
 //! The base of all parts of a node: settings, clocks, randomness, the node's phase, and its tasks.
 
-pub mod clients;
-pub mod copied_in;
-pub mod due;
-pub mod generations;
-pub mod instruments;
-pub mod local_time;
-pub mod opened;
-pub mod pace;
+pub(crate) mod clients;
+pub(crate) mod copied_in;
+pub(crate) mod due;
+pub(crate) mod generations;
+pub(crate) mod instruments;
+pub(crate) mod local_time;
+pub(crate) mod opened;
+pub(crate) mod pace;
 mod peer_clocks;
-pub mod process;
+pub(crate) mod process;
 mod pulse;
-pub mod recent_reads;
-pub mod runner;
-pub mod seams;
-pub mod tally;
+pub(crate) mod recent_reads;
+pub(crate) mod runner;
+pub(crate) mod seams;
+pub(crate) mod tally;
 mod tasks;
-pub mod watched;
+pub(crate) mod watched;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,7 +70,7 @@ impl Phase {
     }
 }
 
-pub struct Runtime {
+pub(crate) struct Runtime {
     /// The message versions and feature levels that this node supports.
     pub release: Release,
     pub settings: Arc<Settings>,
@@ -106,7 +106,7 @@ pub struct Runtime {
 }
 
 impl Runtime {
-    pub fn new(
+    pub(crate) fn new(
         settings: Arc<Settings>,
         opened: Opened,
         (clock, random, admin): (Arc<dyn Clock>, Randomness, Option<Arc<dyn AdminFile>>),
@@ -143,7 +143,7 @@ impl Runtime {
 
 impl Runtime {
     /// Stops serving temporarily, until [`Runtime::resume`].
-    pub fn suspend(&self, why: &str) {
+    pub(crate) fn suspend(&self, why: &str) {
         self.phase.change(|phase| {
             let is_serving = *phase == Phase::Serving;
             if is_serving {
@@ -154,7 +154,7 @@ impl Runtime {
     }
 
     /// Serves again.
-    pub fn resume(&self) {
+    pub(crate) fn resume(&self) {
         self.phase.change(|phase| {
             let is_suspended = matches!(phase, Phase::Starting(_));
             if is_suspended {
@@ -165,14 +165,14 @@ impl Runtime {
     }
 
     /// Stops serving permanently, because of a problem that only an operator can fix.
-    pub fn refuse(&self, why: &str) {
+    pub(crate) fn refuse(&self, why: &str) {
         tracing::error!(why, "not serving");
         self.advance(Phase::Refusing(why.into()));
     }
 
     /// Moves to a later phase. Does nothing if the phase is not later than the present one: a node
     /// that refuses or stops does not serve again.
-    pub fn advance(&self, next: Phase) {
+    pub(crate) fn advance(&self, next: Phase) {
         let rank = |phase: &Phase| match phase {
             Phase::Starting(_) => 0,
             Phase::Serving => 1,
@@ -190,24 +190,24 @@ impl Runtime {
 
     /// The timeout of a message that carries records. It is at least `usual`, and long enough to send the largest value
     /// over the slowest supported network.
-    pub fn time_for_records(&self, usual: Duration) -> Duration {
+    pub(crate) fn time_for_records(&self, usual: Duration) -> Duration {
         let largest = self.settings.max_value_bytes as u64;
         usual.max(Duration::from_secs(largest / SLOWEST_LINE))
     }
 
     /// Creates the stamp for a new version. `after_s` is the date of the key's last change ([`Hlc::tick_after`]).
-    pub fn next_stamp(&self, after_s: Option<u64>) -> HlcStamp {
+    pub(crate) fn next_stamp(&self, after_s: Option<u64>) -> HlcStamp {
         let mut hlc = self.hlc.lock();
         hlc.tick_after(self.agreed_ms(), after_s)
     }
 
     /// The latest stamp given out or adopted.
-    pub fn last_stamp(&self) -> HlcStamp {
+    pub(crate) fn last_stamp(&self) -> HlcStamp {
         self.hlc.lock().last()
     }
 
     /// Records that a copy of the clock, made at the stamp `copied`, has given out stamps up to `last`.
-    pub fn note_stamps(&self, copied: HlcStamp, last: HlcStamp) {
+    pub(crate) fn note_stamps(&self, copied: HlcStamp, last: HlcStamp) {
         let mut hlc = self.hlc.lock();
         // The copy may have gone back, if the wall clock was set right.
         *hlc = Hlc::new(if hlc.last() == copied { last } else { hlc.last().max(last) });
@@ -215,13 +215,13 @@ impl Runtime {
 
     /// The time that nodes exchange and by which values expire, in ms since 1970: the later of the agreed wall time
     /// and the latest stamp seen. If the clocks are tied, it is the time of the earlier side.
-    pub fn shared_ms(&self) -> u64 {
+    pub(crate) fn shared_ms(&self) -> u64 {
         let now_ms = self.hlc.lock().now_ms(self.agreed_ms());
         self.peer_clocks.reached_ms(now_ms, self.clock.steady())
     }
 
     /// Adopts the time that a peer has sent with a read. Returns the drift instead if that time is too far ahead.
-    pub fn adopt_time(&self, theirs_ms: u64, from: &str) -> Option<Drift> {
+    pub(crate) fn adopt_time(&self, theirs_ms: u64, from: &str) -> Option<Drift> {
         let drift = self.adopt(HlcStamp::new(theirs_ms, 0))?;
         // Every read carries the time, so warnings would flood the log.
         tracing::debug!(from, %drift, "a peer's clock is ahead of this node's");
@@ -230,7 +230,7 @@ impl Runtime {
 
     /// Moves the hybrid logical clock past the stamps of records. Returns the records whose stamps are too far ahead
     /// instead, each by its tag.
-    pub fn observe<'a, T>(
+    pub(crate) fn observe<'a, T>(
         &self,
         records: impl Iterator<Item = (T, &'a Record)>,
     ) -> Vec<(T, Drift)> {
@@ -249,7 +249,7 @@ impl Runtime {
     }
 
     /// Reports that a peer has sent a version whose stamp is too far ahead.
-    pub fn report_drift(&self, from: &NodeId, drift: Drift) {
+    pub(crate) fn report_drift(&self, from: &NodeId, drift: Drift) {
         // This can happen on every write, so the warning is rate-limited.
         if self.is_drift_warning_due() {
             tracing::warn!(%from, %drift, "a version is stamped ahead of this node's clock");
@@ -268,24 +268,24 @@ impl Runtime {
     }
 
     /// A watchable handle on the node's phase.
-    pub fn phase(&self) -> Watched<Phase> {
+    pub(crate) fn phase(&self) -> Watched<Phase> {
         self.phase.clone()
     }
 
     /// Sets the reason why this node is not serving yet.
-    pub fn set_start_reason(&self, why: &str) {
+    pub(crate) fn set_start_reason(&self, why: &str) {
         self.change_start_reason(why, |_| true);
     }
 
     /// How many records a repair can afford to merge at once, up to `most`. Each may be the largest record, and needs
     /// as much again for its merge with the local one.
-    pub fn merges_together(&self, most: usize) -> usize {
+    pub(crate) fn merges_together(&self, most: usize) -> usize {
         (self.settings.max_in_flight_bytes / (2 * self.settings.max_siblings_bytes()))
             .clamp(1, most)
     }
 
     /// Sets the reason to a text that begins with `work` and tells its progress. Only the first one is logged.
-    pub fn set_start_progress(&self, work: &str, why: &str) {
+    pub(crate) fn set_start_progress(&self, work: &str, why: &str) {
         self.change_start_reason(why, |before| !before.starts_with(work));
     }
 

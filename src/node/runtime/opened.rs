@@ -12,7 +12,7 @@ use starling_types::{BootNumber, ClusterId, DataIncarnation, FeatureLevel, NodeI
 
 /// The directory's owner; written once, with the directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
+pub(crate) struct Identity {
     pub node: NodeId,
     /// The directory's own identity.
     pub incarnation: DataIncarnation,
@@ -20,7 +20,7 @@ pub struct Identity {
 
 /// One start of a node on this data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Boot {
+pub(crate) struct Boot {
     /// The number and nonce of this start.
     pub this: PastBoot,
     /// The earlier starts, the latest first.
@@ -33,7 +33,7 @@ pub struct Boot {
 
 /// A directory's history, in addition to its list of starts (correctness, section 11).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lineage {
+pub(crate) struct Lineage {
     /// The source of the keys with which the node proves its address to peers.
     pub secret: u128,
     /// The final disk position of each earlier boot, the latest first.
@@ -50,7 +50,7 @@ pub struct Lineage {
 
 /// The recovery progress of a directory that turned out to be an old copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Behind {
+pub(crate) enum Behind {
     /// The data can't be used yet. Holds the boot number that a peer has seen, which the next start has to exceed.
     Found(BootNumber),
     /// The vnodes have been emptied or marked as incomplete. The node may vote again in later cluster states.
@@ -59,7 +59,7 @@ pub enum Behind {
 
 /// A node's stored knowledge of a peer's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerNote {
+pub(crate) struct PeerNote {
     pub node: NodeId,
     pub incarnation: DataIncarnation,
     /// The peer's latest known boot, and the highest disk position seen during it.
@@ -76,7 +76,7 @@ pub struct PeerNote {
 
 impl PeerNote {
     /// Creates a note for a peer when only one start is known.
-    pub fn new(node: NodeId, incarnation: DataIncarnation, start: PastBoot) -> Self {
+    pub(crate) fn new(node: NodeId, incarnation: DataIncarnation, start: PastBoot) -> Self {
         let mark = Mark { start, position: 0 };
         Self { node, incarnation, mark, before: None, is_lacking: false, address: None, key: None }
     }
@@ -84,7 +84,7 @@ impl PeerNote {
 
 /// The period in which a directory was opened only by releases that support `level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Upgraded {
+pub(crate) struct Upgraded {
     level: FeatureLevel,
     /// The date of the first start in this period.
     pub since_ms: u64,
@@ -97,7 +97,7 @@ pub struct Upgraded {
 
 impl Upgraded {
     /// Computes the value to store for this start.
-    pub fn at_start(
+    pub(crate) fn at_start(
         kept: Option<Self>,
         previous: Option<&Boot>,
         this: BootNumber,
@@ -113,7 +113,7 @@ impl Upgraded {
 
 /// The state of a data directory when it was opened.
 #[derive(Clone, Debug)]
-pub struct Opened {
+pub(crate) struct Opened {
     pub identity: Identity,
     /// The directory was never written to.
     pub is_new: bool,
@@ -148,7 +148,7 @@ pub struct Opened {
 
 impl Opened {
     /// Describes this directory's data from its old cluster, if that data has yet to be merged into the new cluster.
-    pub fn copied_folder(&self) -> Option<&CopiedFolder> {
+    pub(crate) fn copied_folder(&self) -> Option<&CopiedFolder> {
         self.renewal.as_ref()?.folder.as_ref()
     }
 }

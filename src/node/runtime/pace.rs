@@ -19,7 +19,7 @@ const RESTS: u32 = 4;
 const LONGEST_REST: Duration = Duration::from_millis(50);
 
 /// The pace of background work, piece by piece.
-pub struct Pace {
+pub(crate) struct Pace {
     runtime: Arc<Runtime>,
     bytes_per_second: u64,
     rests: u32,
@@ -36,7 +36,7 @@ pub struct Pace {
 
 impl Pace {
     /// Creates a pace of at most `bytes_per_second`; 0 for no limit.
-    pub fn new(runtime: &Arc<Runtime>, bytes_per_second: u64) -> Self {
+    pub(crate) fn new(runtime: &Arc<Runtime>, bytes_per_second: u64) -> Self {
         let requests_before = runtime.clients.begun();
         Self {
             runtime: Arc::clone(runtime),
@@ -52,39 +52,39 @@ impl Pace {
     }
 
     /// Sets the ratio of rest time to work time at full strain.
-    pub const fn resting(mut self, rests: u32) -> Self {
+    pub(crate) const fn resting(mut self, rests: u32) -> Self {
         self.rests = rests;
         self
     }
 
     /// Sets how many nodes do this work at once. Each then rests proportionally longer. A client's request involves
     /// several nodes, so without the longer rests it would meet a busy node more often.
-    pub const fn together_with(mut self, nodes: u32) -> Self {
+    pub(crate) const fn together_with(mut self, nodes: u32) -> Self {
         self.together = nodes;
         self
     }
 
     /// Sets a rate below which rests for clients don't slow the work. On a slow disk or a busy processor, even a small
     /// piece takes long, and would cause a long rest.
-    pub const fn at_least(mut self, bytes_per_second: u64) -> Self {
+    pub(crate) const fn at_least(mut self, bytes_per_second: u64) -> Self {
         self.least_bytes_per_second = bytes_per_second;
         self
     }
 
     /// Whether clients were served during the last piece: then pieces should be small.
-    pub fn are_clients_served(&self) -> bool {
+    pub(crate) fn are_clients_served(&self) -> bool {
         let clients = &self.runtime.clients;
         clients.begun() != self.requests_before || clients.are_served() || self.were_clients_served
     }
 
     /// The size of the next piece while clients are served: the smallest in `sizes` at full strain, the largest at
     /// none.
-    pub fn piece(&self, sizes: RangeInclusive<usize>) -> usize {
+    pub(crate) fn piece(&self, sizes: RangeInclusive<usize>) -> usize {
         size_at(self.strain, sizes)
     }
 
     /// Ends a piece that has moved `bytes`, and rests before the next.
-    pub async fn rest(&mut self, bytes: u64) {
+    pub(crate) async fn rest(&mut self, bytes: u64) {
         let ended = Instant::now();
         let took = ended - self.piece_begun;
         let due = time_for(bytes, self.bytes_per_second).unwrap_or_default();
@@ -115,7 +115,7 @@ impl Pace {
 
 impl Runtime {
     /// Measures how long new foreground work waits, for the strain.
-    pub async fn measure_wait(&self) {
+    pub(crate) async fn measure_wait(&self) {
         if let Some(wait) = self.tasks.foreground_delay().await {
             self.clients.note_wait(wait);
         }
@@ -137,7 +137,7 @@ fn rest_for_clients(rest: Duration, took: Duration, bytes: u64, least_per_second
 }
 
 /// The time to move `bytes`; `None` if the rate is 0.
-pub fn time_for(bytes: u64, bytes_per_second: u64) -> Option<Duration> {
+pub(crate) fn time_for(bytes: u64, bytes_per_second: u64) -> Option<Duration> {
     let micros = bytes.saturating_mul(1_000_000).checked_div(bytes_per_second);
     micros.map(Duration::from_micros)
 }

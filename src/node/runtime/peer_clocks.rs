@@ -30,7 +30,7 @@ const DRIFT_MS_PER_SECOND: i64 = 1;
 /// An older reading is due to be repeated.
 const RECENT: Duration = Duration::from_secs(30);
 
-pub struct PeerClocks(Mutex<Vote>);
+pub(crate) struct PeerClocks(Mutex<Vote>);
 
 /// A wall clock minus this node's steady clock. The true value lies between the bounds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -169,7 +169,7 @@ impl PeerClocks {
     }
 
     /// Notes a peer's wall clock. `call` spans the call that has read it, on the steady clock.
-    pub fn note(&self, peer: DataIncarnation, wall_ms: u64, call: RangeInclusive<Duration>) {
+    pub(crate) fn note(&self, peer: DataIncarnation, wall_ms: u64, call: RangeInclusive<Duration>) {
         if call.end().saturating_sub(*call.start()) > SLOWEST_READING {
             return;
         }
@@ -186,12 +186,12 @@ impl PeerClocks {
         }
     }
 
-    pub fn is_recent(&self, peer: DataIncarnation, steady: Duration) -> bool {
+    pub(crate) fn is_recent(&self, peer: DataIncarnation, steady: Duration) -> bool {
         self.0.lock().by_peer.get(&peer).is_some_and(|it| steady.saturating_sub(it.at) < RECENT)
     }
 
     /// Forgets the nodes that have left the cluster.
-    pub fn retain(&self, is_member: impl Fn(DataIncarnation) -> bool) {
+    pub(crate) fn retain(&self, is_member: impl Fn(DataIncarnation) -> bool) {
         let mut vote = self.0.lock();
         vote.by_peer.retain(|peer, _| is_member(*peer));
         vote.rank();
@@ -229,24 +229,24 @@ fn time_ms(offset_ms: i64, steady: Duration) -> u64 {
 
 impl Runtime {
     /// The wall time, in ms since 1970: by this node's clock, unless most nodes outvote it.
-    pub fn agreed_ms(&self) -> u64 {
+    pub(crate) fn agreed_ms(&self) -> u64 {
         let wall_ms = self.clock.wall_ms();
         self.peer_clocks.outvoting_ms(wall_ms, self.clock.steady()).unwrap_or(wall_ms)
     }
 
-    pub fn is_clock_outvoted(&self) -> bool {
+    pub(crate) fn is_clock_outvoted(&self) -> bool {
         self.peer_clocks.outvoting_ms(self.clock.wall_ms(), self.clock.steady()).is_some()
     }
 
     /// How far the later side of a tie is ahead of [`Runtime::shared_ms`]; 0 without a tie. A new value lives this much
     /// longer, so that it expires early by neither side's clock.
-    pub fn tie_ms(&self) -> u64 {
+    pub(crate) fn tie_ms(&self) -> u64 {
         let own_ms = offset_ms(self.clock.wall_ms(), self.clock.steady());
         self.peer_clocks.0.lock().tie_ms(ClockOffset::exact(own_ms))
     }
 
     /// The time by which this replica lets values be destroyed. Its own clock counts even if it is outvoted.
-    pub fn cautious_ms(&self) -> u64 {
+    pub(crate) fn cautious_ms(&self) -> u64 {
         self.shared_ms().min(self.clock.wall_ms())
     }
 }

@@ -28,7 +28,7 @@ const DISTRUST: Duration = Duration::from_secs(1);
 
 /// When this process was last seen to run, by the machine's steady clock.
 #[derive(Debug, Default)]
-pub struct Pulse {
+pub(super) struct Pulse {
     /// The time of the first heartbeat, on tokio's clock and on the steady clock.
     begun: OnceLock<(Instant, Duration)>,
     last_beat_ms: AtomicU64,
@@ -37,12 +37,12 @@ pub struct Pulse {
 }
 
 impl Pulse {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self::default()
     }
 
     /// The last synchronization of local time with the wall clock.
-    pub const fn last_reading(&self) -> &LastReading {
+    pub(super) const fn last_reading(&self) -> &LastReading {
         &self.last_reading
     }
 
@@ -98,24 +98,24 @@ impl Recurring for Beats {
 
 impl Runtime {
     /// Runs the heartbeat until the node stops.
-    pub fn keep_pulse(self: &Arc<Self>) {
+    pub(crate) fn keep_pulse(self: &Arc<Self>) {
         self.pulse.begin(self.clock.steady());
         self.run(Beats(Arc::clone(self)));
     }
 
     /// Whether a message read now may have arrived before a pause.
-    pub fn was_paused(&self) -> bool {
+    pub(crate) fn was_paused(&self) -> bool {
         self.pulse.was_paused(self.clock.steady())
     }
 
     /// For how long this machine has been suspended since the node began to serve.
-    pub fn suspended(&self) -> Duration {
+    pub(crate) fn suspended(&self) -> Duration {
         self.pulse.suspended(self.clock.steady())
     }
 
     /// Whether a deadline has passed, counting the time for which the machine was suspended.
     /// `suspended` is what [`Runtime::suspended`] returned when the deadline was set.
-    pub fn is_too_late(&self, deadline: Instant, suspended: Duration) -> bool {
+    pub(crate) fn is_too_late(&self, deadline: Instant, suspended: Duration) -> bool {
         let since = self.suspended().saturating_sub(suspended);
         Instant::now() + since >= deadline
     }

@@ -11,7 +11,7 @@ const MAX_PROOFS: usize = 65_536;
 
 /// The result of a quorum read. It includes every write that was acknowledged at quorum before the read began.
 #[derive(Clone, Debug)]
-pub struct ReadProof<T> {
+pub(crate) struct ReadProof<T> {
     pub result: T,
     /// When the read began, by [`Clock::steady`](super::seams::Clock::steady).
     pub begun: Duration,
@@ -19,7 +19,7 @@ pub struct ReadProof<T> {
 
 /// Proofs, by a hash of the key or the group that was read.
 #[derive(Debug)]
-pub struct RecentReads<T>(Mutex<LruCache<u128, ReadProof<T>>>);
+pub(crate) struct RecentReads<T>(Mutex<LruCache<u128, ReadProof<T>>>);
 
 impl<T> Default for RecentReads<T> {
     fn default() -> Self {
@@ -31,7 +31,7 @@ impl<T> Default for RecentReads<T> {
 impl<T: Clone> RecentReads<T> {
     /// Returns a proof's result and age in ms, unless it is older than `bound_ms`. The age is at least 1, because 0
     /// stands for a quorum read.
-    pub fn within(&self, hash: u128, bound_ms: u32, now: Duration) -> Option<(T, u32)> {
+    pub(crate) fn within(&self, hash: u128, bound_ms: u32, now: Duration) -> Option<(T, u32)> {
         let mut proofs = self.0.lock();
         let proof = proofs.get(&hash)?;
         let age_ms =
@@ -40,7 +40,7 @@ impl<T: Clone> RecentReads<T> {
     }
 
     /// Stores a proof, unless a newer one is stored.
-    pub fn remember(&self, hash: u128, proof: ReadProof<T>) {
+    pub(crate) fn remember(&self, hash: u128, proof: ReadProof<T>) {
         let mut proofs = self.0.lock();
         if proofs.get(&hash).is_none_or(|known| known.begun <= proof.begun) {
             proofs.put(hash, proof);
@@ -50,7 +50,7 @@ impl<T: Clone> RecentReads<T> {
         }
     }
 
-    pub fn forget(&self, hash: u128) {
+    pub(crate) fn forget(&self, hash: u128) {
         self.0.lock().pop(&hash);
     }
 }

@@ -23,7 +23,7 @@ const AFTER_PANIC: Duration = Duration::from_secs(10);
 const ENOUGH_FOR_AN_ESTIMATE: Duration = Duration::from_secs(10);
 
 /// A background task that runs repeatedly. Each run is a *round*.
-pub trait Recurring: Send + 'static {
+pub(crate) trait Recurring: Send + 'static {
     /// The name that operators see.
     const NAME: &'static str;
 
@@ -63,7 +63,7 @@ impl<W: Recurring> AnyRecurring for W {
 
 /// The outcome of a round.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RoundOutcome {
+pub(crate) enum RoundOutcome {
     /// Nothing is left to do for now.
     Done,
     /// The work is blocked. The text names what it waits for.
@@ -74,7 +74,7 @@ pub enum RoundOutcome {
 
 /// A handle through which work reports its progress.
 #[derive(Clone, Debug)]
-pub struct Report(Arc<Mutex<Status>>);
+pub(crate) struct Report(Arc<Mutex<Status>>);
 
 #[derive(Debug)]
 struct Status {
@@ -89,7 +89,7 @@ struct Status {
 
 /// Estimates the remaining time of long work from its progress.
 #[derive(Debug, Default)]
-pub struct Estimate {
+pub(crate) struct Estimate {
     /// When the work first reported its progress, and how much was done then.
     first: Option<(Instant, usize)>,
     /// The same for its latest step.
@@ -98,7 +98,7 @@ pub struct Estimate {
 }
 
 impl Estimate {
-    pub fn describe(&mut self, work: &str, done: usize, total: usize) -> String {
+    pub(crate) fn describe(&mut self, work: &str, done: usize, total: usize) -> String {
         // Work that grows was probably held up by the cause of that.
         if self.total != total {
             *self = Self { total, ..Self::default() };
@@ -132,13 +132,13 @@ impl Report {
     }
 
     /// Reports what the present round is doing.
-    pub fn at(&self, text: impl Into<String>) {
+    pub(crate) fn at(&self, text: impl Into<String>) {
         self.0.lock().at = Some(text.into());
     }
 
     /// Reports how much of its work the present round has done, and estimates the remaining time. `work` completes the
     /// sentence "The node is ...".
-    pub fn progress(&self, work: &str, done: usize, total: usize) {
+    pub(crate) fn progress(&self, work: &str, done: usize, total: usize) {
         let mut status = self.0.lock();
         status.at = Some(status.estimate.describe(work, done, total));
     }
@@ -169,7 +169,7 @@ impl Report {
 
 /// The reports of all work that was started.
 #[derive(Debug, Default)]
-pub struct Reports(Arc<Mutex<Vec<Report>>>);
+pub(crate) struct Reports(Arc<Mutex<Vec<Report>>>);
 
 impl Reports {
     fn add(&self, name: &'static str) -> Report {
@@ -179,33 +179,33 @@ impl Reports {
     }
 
     /// Lists work that runs once, for as long as the result exists.
-    pub fn add_running(&self, name: &'static str) -> RunningReport {
+    pub(crate) fn add_running(&self, name: &'static str) -> RunningReport {
         let report = self.add(name);
         report.begin();
         RunningReport { reports: Self(Arc::clone(&self.0)), report }
     }
 
     /// The status of each task for operators, in the order in which the tasks were started.
-    pub fn view(&self) -> Vec<TaskView> {
+    pub(crate) fn view(&self) -> Vec<TaskView> {
         self.0.lock().iter().map(Report::view).collect()
     }
 }
 
 /// See [`Reports::add_running`].
-pub struct RunningReport {
+pub(crate) struct RunningReport {
     reports: Reports,
     pub report: Report,
 }
 
 impl RunningReport {
     /// Reports what the work is doing, and that it no longer waits.
-    pub fn run_at(&self, text: String) {
+    pub(crate) fn run_at(&self, text: String) {
         let mut status = self.report.0.lock();
         (status.outcome, status.at) = (None, Some(text));
     }
 
     /// Reports what the work waits for. Its time goes on counting.
-    pub fn wait_for(&self, what: String) {
+    pub(crate) fn wait_for(&self, what: String) {
         self.report.0.lock().outcome = Some(RoundOutcome::Waiting(what));
     }
 }
@@ -218,7 +218,7 @@ impl Drop for RunningReport {
 
 impl Runtime {
     /// Repeats this work until the node stops or refuses to serve.
-    pub fn run<W: Recurring>(self: &Arc<Self>, work: W) {
+    pub(crate) fn run<W: Recurring>(self: &Arc<Self>, work: W) {
         let running = Arc::clone(self).run_rounds(Box::new(work), self.reports.add(W::NAME));
         match W::LOW_PRIORITY {
             true => self.tasks.spawn_background(running),
@@ -227,7 +227,7 @@ impl Runtime {
     }
 
     /// Like [`Runtime::run`], but always in the foreground, and a shutdown also waits for `end`.
-    pub fn run_to_its_end<W: Recurring>(self: &Arc<Self>, work: W) {
+    pub(crate) fn run_to_its_end<W: Recurring>(self: &Arc<Self>, work: W) {
         let running = Arc::clone(self).run_rounds(Box::new(work), self.reports.add(W::NAME));
         drop(self.tasks.spawn(running));
     }

@@ -23,7 +23,7 @@ const LEAST_REFUSED: u64 = 10;
 const TAKEN_FOR_EACH: u64 = 100;
 
 #[derive(Debug)]
-pub struct Tally {
+pub(crate) struct Tally {
     reads: AtomicU64,
     writes: AtomicU64,
     refused: AtomicU64,
@@ -48,7 +48,7 @@ struct Period {
 
 /// Statistics of recent requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lately {
+pub(crate) struct Lately {
     /// The p50 and p99 of reads, then the p50 and p99 of writes, in microseconds.
     pub latencies_us: [Option<u32>; 4],
     /// Many requests were rejected.
@@ -99,7 +99,7 @@ impl Recent {
 
 impl Tally {
     /// Counts a finished request. `operation` and `outcome` are as in the metrics; only requests for keys count.
-    pub fn count(&self, operation: &str, outcome: &str, took: Duration) {
+    pub(crate) fn count(&self, operation: &str, outcome: &str, took: Duration) {
         let is_write = match operation {
             "get" | "head" | "list" | "find" => false,
             "put" | "edit" | "patch" | "delete" | "batch" => true,
@@ -130,7 +130,7 @@ impl Tally {
     }
 
     /// The totals since the start.
-    pub fn totals(&self) -> Requests {
+    pub(crate) fn totals(&self) -> Requests {
         let of = |count: &AtomicU64| count.load(Ordering::Relaxed);
         Requests {
             reads: of(&self.reads),
@@ -141,7 +141,7 @@ impl Tally {
     }
 
     /// The statistics of about the last minute.
-    pub fn lately(&self) -> Lately {
+    pub(crate) fn lately(&self) -> Lately {
         let recent = self.recent();
         let both = |of: fn(&Period) -> &Histogram<u32>| {
             let mut both = of(&recent.now).clone();

@@ -23,18 +23,18 @@ use starling_telemetry::Scope;
 
 /// Spawns a node's tasks, and tracks those that a shutdown has to wait for.
 #[derive(Debug)]
-pub struct Tasks {
+pub(crate) struct Tasks {
     process: Process,
     tracker: TaskTracker,
 }
 
 impl Tasks {
-    pub fn new(process: Process) -> Self {
+    pub(crate) fn new(process: Process) -> Self {
         Self { process, tracker: TaskTracker::new() }
     }
 
     /// Spawns a task that a shutdown waits for. It always runs in the foreground.
-    pub fn spawn<F>(&self, work: F) -> JoinHandle<F::Output>
+    pub(crate) fn spawn<F>(&self, work: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,
@@ -43,7 +43,7 @@ impl Tasks {
     }
 
     /// Like [`Tasks::spawn`], for other requests than those of the present task.
-    pub fn spawn_in<T: Send + 'static>(
+    pub(crate) fn spawn_in<T: Send + 'static>(
         &self,
         scope: Scope,
         work: BoxFuture<'static, T>,
@@ -61,14 +61,14 @@ impl Tasks {
     }
 
     /// Like [`Tasks::spawn`], for work whose owner is being dropped. Does nothing if the runtime is gone.
-    pub fn adopt(&self, work: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn adopt(&self, work: impl Future<Output = ()> + Send + 'static) {
         if Handle::try_current().is_ok() {
             self.spawn(work);
         }
     }
 
     /// Spawns a task that a shutdown does not wait for. The task has to end by itself when the node stops.
-    pub fn spawn_untracked<F>(&self, work: F)
+    pub(crate) fn spawn_untracked<F>(&self, work: F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -76,7 +76,7 @@ impl Tasks {
     }
 
     /// Like [`Tasks::spawn_untracked`], but in the background.
-    pub fn spawn_background<F>(&self, work: F)
+    pub(crate) fn spawn_background<F>(&self, work: F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -88,7 +88,7 @@ impl Tasks {
     }
 
     /// Runs a future in the background. Once started, it runs to completion.
-    pub async fn in_background<F>(&self, work: F) -> F::Output
+    pub(crate) async fn in_background<F>(&self, work: F) -> F::Output
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,
@@ -102,7 +102,7 @@ impl Tasks {
 
     /// Runs a step of background work in the foreground, because others wait for it. Once started, it runs to
     /// completion, and a shutdown waits for it.
-    pub async fn in_foreground<F>(&self, work: F) -> F::Output
+    pub(crate) async fn in_foreground<F>(&self, work: F) -> F::Output
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,
@@ -116,7 +116,7 @@ impl Tasks {
 
     /// How long new foreground work waits before it begins; `None` if the background has no threads
     /// of its own.
-    pub async fn foreground_delay(&self) -> Option<Duration> {
+    pub(crate) async fn foreground_delay(&self) -> Option<Duration> {
         let Threads { foreground, background } = self.process.threads()?.clone();
         // Measure from a background thread: a task that a foreground thread spawns may jump the queue.
         let looking = async move {
@@ -127,28 +127,28 @@ impl Tasks {
     }
 
     /// Runs work in the caller's task, and makes a shutdown wait for it.
-    pub async fn track<F: Future>(&self, work: F) -> F::Output {
+    pub(crate) async fn track<F: Future>(&self, work: F) -> F::Output {
         self.tracker.track_future(work).await
     }
 
     /// A shutdown waits until this token is dropped.
-    pub fn token(&self) -> TaskTrackerToken {
+    pub(crate) fn token(&self) -> TaskTrackerToken {
         self.tracker.token()
     }
 
     /// The number of tasks and tokens that a shutdown would wait for now.
     #[cfg(any(test, feature = "sim"))]
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.tracker.len()
     }
 
     /// Allows [`Tasks::wait`] to return.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.tracker.close();
     }
 
     /// Waits until all tracked work is done.
-    pub async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         self.tracker.wait().await;
     }
 }

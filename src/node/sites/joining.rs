@@ -36,7 +36,7 @@ const MAX_ADDRESS_BYTES: usize = 32 << 10;
 
 impl Sharing {
     /// Finds out which cluster an address leads to. One URL has to respond, and all that respond have to agree.
-    pub async fn identify(
+    pub(crate) async fn identify(
         &self,
         name: &SiteName,
         address: &SiteAddress,
@@ -95,7 +95,7 @@ impl Sharing {
 
     /// Validates a patch's list of sites, and checks with each added site that it can share the bucket. `None` if the
     /// patch has no such list.
-    pub async fn check_list(
+    pub(crate) async fn check_list(
         &self,
         bucket: &Bucket,
         patch: Option<&BucketPatch>,

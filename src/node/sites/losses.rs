@@ -33,7 +33,7 @@ impl Sharing {
     ///
     /// # Errors
     /// [`StartError`].
-    pub async fn prepare(&self, may_have_lost: bool) -> Result<(), StartError> {
+    pub(crate) async fn prepare(&self, may_have_lost: bool) -> Result<(), StartError> {
         let Some(layout) = self.sharing_layout() else { return Ok(()) };
         self.links.notes.load().await;
         let directory = self.parts.disk.directory();
@@ -49,7 +49,7 @@ impl Sharing {
 
     /// Makes the pulls start over if this node's disk is an older copy. The node must not serve before that, because it
     /// could send purged keys to other sites.
-    pub async fn report_restored_disk(&self) {
+    pub(crate) async fn report_restored_disk(&self) {
         let runtime = &self.parts.runtime;
         while !runtime.phase.borrow().is_over() && !self.has(PlantedBug::LossUnreported) {
             let Some(layout) = self.sharing_layout() else { return };

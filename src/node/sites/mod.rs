@@ -54,7 +54,7 @@ const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub struct Sharing {
+pub(crate) struct Sharing {
     parts: CoreParts,
     pub links: Arc<Links>,
     coordinator: Arc<Coordinator>,
@@ -67,7 +67,7 @@ pub struct Sharing {
 }
 
 impl Sharing {
-    pub fn new(
+    pub(crate) fn new(
         parts: &CoreParts,
         links: &Arc<Links>,
         coordinator: &Arc<Coordinator>,
@@ -87,7 +87,7 @@ impl Sharing {
         }
     }
 
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         let (runtime, sharing) = (&self.parts.runtime, Arc::downgrade(self));
         runtime
             .metrics

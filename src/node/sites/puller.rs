@@ -61,12 +61,12 @@ pub(super) struct Puller {
 }
 
 impl Puller {
-    pub fn new(sharing: &Arc<Sharing>, id: PullId) -> Self {
+    pub(super) fn new(sharing: &Arc<Sharing>, id: PullId) -> Self {
         Self { sharing: Arc::clone(sharing), id, fetch_size: MOST_KEYS, gap: None }
     }
 
     /// Pulls until the node stops, another node is the puller, or the pull has ended.
-    pub async fn run(mut self) {
+    pub(super) async fn run(mut self) {
         let phase = self.sharing.parts.runtime.phase();
         let pulling = async {
             while let Some((layout, site)) = self.assignment() {

@@ -33,7 +33,7 @@ struct Testimony {
 
 impl Sharing {
     /// Ends a halt. It also works if no rollback was noticed, for an operator who knows of one.
-    pub async fn rejoin(&self) -> Result<(), TopologyError> {
+    pub(crate) async fn rejoin(&self) -> Result<(), TopologyError> {
         let (layout, links) = (self.parts.layout.serving()?, &self.links);
         if !links.rollback.is_halted(&layout) {
             self.refuse_copy()?;
@@ -51,7 +51,7 @@ impl Sharing {
     }
 
     /// Fails while any site is rolled back. A copy can't run, and would void the position that the rejoin needs.
-    pub fn refuse_copy(&self) -> Result<(), TopologyError> {
+    pub(crate) fn refuse_copy(&self) -> Result<(), TopologyError> {
         let layout = self.parts.layout.serving()?;
         if self.links.rollback.is_halted(&layout) {
             return Err(SiteError::Conflict(HALTED.into()).into());

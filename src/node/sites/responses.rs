@@ -36,7 +36,7 @@ const CHANGES_WAIT: Duration = Duration::from_secs(1);
 const MAX_BEHIND_MS: u64 = 60 * 60 * 1_000;
 
 impl Sharing {
-    pub async fn answer(
+    pub(crate) async fn answer(
         &self,
         bucket: Bucket,
         request: ReplicationRequest,

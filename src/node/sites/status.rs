@@ -25,7 +25,7 @@ struct FetchCount {
 pub(super) struct FetchCounts(Mutex<BTreeMap<(ClusterId, Bucket), FetchCount>>);
 
 impl FetchCounts {
-    pub fn add<'a>(&self, id: &PullId, records: impl Iterator<Item = &'a Bytes>) {
+    pub(super) fn add<'a>(&self, id: &PullId, records: impl Iterator<Item = &'a Bytes>) {
         let mut counts = self.0.lock();
         let count = counts.entry((id.cluster, id.bucket.clone())).or_default();
         for record in records {
@@ -41,7 +41,7 @@ impl FetchCounts {
 }
 
 impl Sharing {
-    pub fn view(&self) -> Result<SitesView, OperationError> {
+    pub(crate) fn view(&self) -> Result<SitesView, OperationError> {
         let layout = self.parts.layout.serving()?;
         let (pulls, mut sites) = (self.links.pulls(&layout), BTreeMap::new());
         for (name, site) in layout.state.features.sites().all() {

@@ -73,7 +73,7 @@ impl Recurring for SiteUpkeep {
 }
 
 impl SiteUpkeep {
-    pub fn new(sharing: &Arc<Sharing>) -> Self {
+    pub(super) fn new(sharing: &Arc<Sharing>) -> Self {
         Self {
             sharing: Arc::clone(sharing),
             seen: None,

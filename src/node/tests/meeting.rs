@@ -319,7 +319,7 @@ async fn a_sloppy_replay_does_not_count_a_fallback_twice() {
 
 #[tokio::test(start_paused = true)]
 async fn an_idempotency_key_is_forgotten_after_a_day() {
-    let world = World::new(3).started().await;
+    let world = World::new(3).without_clock_votes().started().await;
     let key = path("b", "k");
     let first = send(&world, 1, &key, ("v", intent(3)), Vec::new()).await.expect("all are up");
     (1..=3).for_each(|i| world.clock(i).set_ahead(25 * 3_600_000));

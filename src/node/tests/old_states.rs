@@ -111,6 +111,23 @@ async fn beside_an_old_node_nothing_changes_until_most_nodes_run_this_release() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn waiting_nodes_change_nothing_when_the_last_old_node_stops() {
+    for versions in old_versions() {
+        let (mut world, state) = stopped_at(4).await;
+        run_old(&world, 3, versions, &state);
+        world.launch(1).await;
+        world.launch(2).await;
+        sleep(MINUTE).await;
+        world.network.detach(&address(3));
+        sleep(MINUTE).await;
+        assert!(!is_closed(&world, 1).await && !is_closed(&world, 2).await);
+
+        world.launch(3).await;
+        world.within(40, "all serve", |world| (1..=3).all(|i| world.serves(i))).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_old_node_that_returns_is_refused_and_reported() {
     for versions in old_versions() {
         let (mut world, state) = stopped_at(4).await;

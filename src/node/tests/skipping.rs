@@ -8,8 +8,11 @@ use super::lists::{listed, page};
 use super::topology::write_all;
 use super::world::{World, address, path};
 use starling_peer::loopback::Happening;
+use starling_peer::messages::{Envelope, decode};
+use starling_peer::transport::Lane;
+
 use starling_protocol::causality::Liveness;
-use starling_types::{KeyPath, Level, Order};
+use starling_types::{KeyPath, Level, Order, Release};
 
 /// Creates a key group with `count` keys that are deleted on all replicas, followed by one live key.
 async fn with_deleted(count: usize) -> (World, Vec<KeyPath>) {
@@ -28,8 +31,10 @@ async fn the_messages_for_a_list_do_not_grow_with_the_deleted_keys() {
     let (world, _) = with_deleted(1_500).await;
     let sent = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&sent);
-    world.network.set_witness(Arc::new(move |_, _, happening, _| {
-        if matches!(happening, Happening::Sent) {
+    world.network.set_witness(Arc::new(move |_, _, happening, message| {
+        let sent = decode::<Envelope>(message, Release::THIS.messages);
+        let is_for_data = sent.is_ok_and(|sent| sent.request.kind().1 == Lane::Data);
+        if happening == Happening::Sent && is_for_data {
             counted.fetch_add(1, Ordering::Relaxed);
         }
     }));
@@ -39,7 +44,7 @@ async fn the_messages_for_a_list_do_not_grow_with_the_deleted_keys() {
         let empty = page(&world, 1, &list).await.expect("listed");
         assert_eq!((empty.keys.len(), empty.next), (0, None));
         let messages = sent.swap(0, Ordering::Relaxed);
-        assert!(messages <= 6, "{messages} messages to skip 1,500 keys, {order:?}");
+        assert!((1..=6).contains(&messages), "{messages} messages to skip 1,500 keys, {order:?}");
     }
     assert_eq!(listed(&world, &[2], of_group("ada/", 10, Order::Ascending)).await, ["ada/next"]);
 }

@@ -32,7 +32,7 @@ fn bytes_of(digits: &str) -> Vec<u8> {
 /// The number of distinct request names that `requests` returns.
 const KINDS: usize = 38;
 
-/// One request of each kind  that nodes have sent, and some others, by name.
+/// One request of each kind that nodes have sent, and some others, by name.
 fn requests(state: ClusterState) -> BTreeMap<&'static str, Request> {
     let sent = SENT.lines().filter_map(|line| line.strip_prefix("request "));
     let sent = sent.map(|digits| {

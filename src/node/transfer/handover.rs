@@ -52,7 +52,7 @@ impl EpochWork for Handover {
 
 impl Handover {
     /// Starts the handover task, which runs until the node stops.
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         self.runtime.run(EpochRounds::new(self, &self.layout));
     }
 

@@ -29,7 +29,7 @@ const RATE_OF: Duration = Duration::from_secs(15);
 
 /// The persisted progress of a vnode.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TakenIn {
+pub(crate) struct TakenIn {
     /// The transition in which the vnode is received.
     pub by: TransitionId,
     /// The bulk copy has been received.
@@ -43,7 +43,7 @@ pub struct TakenIn {
 
 /// Identifies an old replica by its table, node and data directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Passed {
+pub(crate) struct Passed {
     pub table: ReplicationFactor,
     pub node: NodeId,
     pub incarnation: DataIncarnation,
@@ -51,14 +51,14 @@ pub struct Passed {
 
 impl Passed {
     /// A node's replica in a table.
-    pub fn over(table: ReplicationFactor, peer: &Peer) -> Self {
+    pub(crate) fn over(table: ReplicationFactor, peer: &Peer) -> Self {
         Self { table, node: peer.id.clone(), incarnation: peer.incarnation }
     }
 }
 
 impl TakenIn {
     /// Nothing has been received yet.
-    pub const fn new(by: TransitionId) -> Self {
+    pub(crate) const fn new(by: TransitionId) -> Self {
         Self { by, has_bulk: false, passed: BTreeSet::new(), copied_to: None }
     }
 
@@ -72,7 +72,7 @@ impl TakenIn {
 }
 
 /// Adds a vnode's progress to a batch.
-pub fn put(batch: &mut Batch, vnode: VnodeId, taken: &TakenIn) {
+pub(crate) fn put(batch: &mut Batch, vnode: VnodeId, taken: &TakenIn) {
     let value = match &taken.copied_to {
         Some(cursor) => frame::encode(FORMAT_WITH_CURSOR, &(taken, cursor)),
         None => frame::encode(FORMAT, taken),
@@ -81,7 +81,7 @@ pub fn put(batch: &mut Batch, vnode: VnodeId, taken: &TakenIn) {
 }
 
 #[derive(Debug, Default)]
-pub struct Incoming {
+pub(crate) struct Incoming {
     vnodes: Mutex<BTreeMap<VnodeId, TakenIn>>,
     /// Vnodes of which nothing was fetched yet. Not on disk: after a restart it is unknown what an earlier
     /// process has fetched.
@@ -100,7 +100,7 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    pub async fn load(store: &dyn Store) -> Result<Self, DirectoryError> {
+    pub(crate) async fn load(store: &dyn Store) -> Result<Self, DirectoryError> {
         let incoming = Self::default();
         let limit = ScanLimit { entries: 1_024, bytes: 1 << 20 };
         let mut cursor = store.cursor(Space::Meta, MetaKey::incoming());
@@ -123,17 +123,17 @@ impl Incoming {
     }
 
     /// The transition in which this node began to receive a vnode.
-    pub fn begun_by(&self, vnode: VnodeId) -> Option<TransitionId> {
+    pub(crate) fn begun_by(&self, vnode: VnodeId) -> Option<TransitionId> {
         self.vnodes.lock().get(&vnode).map(|taken| taken.by)
     }
 
     /// The progress of all vnodes.
-    pub fn all(&self) -> impl Iterator<Item = (VnodeId, TakenIn)> + use<> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (VnodeId, TakenIn)> + use<> {
         self.vnodes.lock().clone().into_iter()
     }
 
     /// Forgets the progress made in other transitions.
-    pub fn keep(&self, by: Option<TransitionId>) {
+    pub(crate) fn keep(&self, by: Option<TransitionId>) {
         let mut vnodes = self.vnodes.lock();
         let before = vnodes.len();
         vnodes.retain(|_, taken| Some(taken.by) == by);
@@ -147,28 +147,28 @@ impl Incoming {
     }
 
     /// Registers a vnode that will be received and is still empty here.
-    pub fn begin_empty(&self, vnode: VnodeId, taken: TakenIn) {
+    pub(crate) fn begin_empty(&self, vnode: VnodeId, taken: TakenIn) {
         self.set(vnode, taken);
         self.untouched.lock().insert(vnode);
     }
 
     /// Notes that a vnode is being fetched. Returns whether nothing of it was fetched before.
-    pub fn touch(&self, vnode: VnodeId) -> bool {
+    pub(crate) fn touch(&self, vnode: VnodeId) -> bool {
         self.untouched.lock().remove(&vnode)
     }
 
     /// Sets the progress of a vnode.
-    pub fn set(&self, vnode: VnodeId, taken: TakenIn) {
+    pub(crate) fn set(&self, vnode: VnodeId, taken: TakenIn) {
         self.vnodes.lock().insert(vnode, taken);
     }
 
-    pub fn get(&self, vnode: VnodeId, by: TransitionId) -> TakenIn {
+    pub(crate) fn get(&self, vnode: VnodeId, by: TransitionId) -> TakenIn {
         let known = self.vnodes.lock().get(&vnode).filter(|taken| taken.by == by).cloned();
         known.unwrap_or_else(|| TakenIn::new(by))
     }
 
     /// Notes why a vnode could not be received; `None` if it was.
-    pub fn failed(&self, vnode: VnodeId, why: Option<String>) {
+    pub(crate) fn failed(&self, vnode: VnodeId, why: Option<String>) {
         let mut failures = self.failures.lock();
         match why {
             Some(why) => drop(failures.insert(vnode, why)),
@@ -177,19 +177,19 @@ impl Incoming {
     }
 
     /// Why vnodes could not be received, each reason once.
-    pub fn failures(&self) -> BTreeSet<String> {
+    pub(crate) fn failures(&self) -> BTreeSet<String> {
         let failures = self.failures.lock();
         failures.values().cloned().collect()
     }
 
-    pub fn moved(&self, bytes: u64) {
+    pub(crate) fn moved(&self, bytes: u64) {
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let mut marks = self.marks.lock();
         marks.get_or_insert([(Instant::now(), before); 2]);
     }
 
     /// The recent transfer rate, in bytes per second. The driver of a transition calls this every second.
-    pub fn rate(&self) -> u64 {
+    pub(crate) fn rate(&self) -> u64 {
         let mut marks = self.marks.lock();
         let (Some([first, second]), bytes) = (&mut *marks, self.bytes()) else { return 0 };
         if second.0.elapsed() >= RATE_OF {
@@ -201,7 +201,7 @@ impl Incoming {
 
     /// The bytes received in the current transition. The remaining time is computed from them, so the vnodes from before a
     /// restart count with the mean size of the later ones.
-    pub fn bytes_with_earlier_runs(&self) -> u64 {
+    pub(crate) fn bytes_with_earlier_runs(&self) -> u64 {
         let (bytes, earlier) = (self.bytes(), self.copied_earlier.load(Ordering::Relaxed));
         let mean = bytes.checked_div(self.copied().saturating_sub(earlier));
         bytes + mean.unwrap_or(bytes) * earlier

@@ -5,16 +5,16 @@
 
 mod epochs;
 mod handover;
-pub mod incoming;
+pub(crate) mod incoming;
 mod quarantined;
 mod receive;
 mod reconcile;
 mod refill;
 
-pub mod roles;
+pub(crate) mod roles;
 mod source;
 
-pub use self::refill::REFILL_TASK;
+pub(crate) use self::refill::REFILL_TASK;
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ use crate::runtime::Runtime;
 use self::incoming::Incoming;
 
 /// Sends this node's records to peers.
-pub struct Source {
+pub(crate) struct Source {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -39,7 +39,7 @@ pub struct Source {
 }
 
 /// Refills incomplete vnodes, and replaces damaged records.
-pub struct Refill {
+pub(crate) struct Refill {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -51,14 +51,14 @@ pub struct Refill {
 
 /// A damaged record that could not be replaced.
 #[derive(Clone, Debug)]
-pub struct Unrepaired {
+pub(crate) struct Unrepaired {
     pub place: Place,
     /// All replicas were asked, and none has an intact record.
     pub is_lost: bool,
 }
 
 /// Drops this node's data of an earlier layout, once the current replicas have it.
-pub struct Handover {
+pub(crate) struct Handover {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -71,7 +71,7 @@ pub struct Handover {
 }
 
 /// Receives the vnodes that a transition brings to this node.
-pub struct Transfer {
+pub(crate) struct Transfer {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -86,7 +86,7 @@ pub struct Transfer {
 
 impl Transfer {
     /// Loads the progress of receiving vnodes.
-    pub async fn load(parts: &CoreParts) -> Result<Self, DirectoryError> {
+    pub(crate) async fn load(parts: &CoreParts) -> Result<Self, DirectoryError> {
         let CoreParts { runtime, layout, disk, replica, .. } = parts.clone();
         let source = Arc::new(Source {
             runtime: Arc::clone(&runtime),

@@ -66,7 +66,7 @@ impl Refill {
     ///
     /// # Errors
     /// [`Refusal::Quarantined`] if a replica did not respond. It may have the last good copy.
-    pub async fn accept_loss(self: &Arc<Self>) -> Result<u64, Refusal> {
+    pub(crate) async fn accept_loss(self: &Arc<Self>) -> Result<u64, Refusal> {
         let lost = self.unrepaired().into_iter().filter(|unrepaired| unrepaired.is_lost);
         let lost: HashSet<Bytes> = lost.map(|unrepaired| unrepaired.place.key().clone()).collect();
         let mut released = 0;
@@ -88,7 +88,7 @@ impl Refill {
     }
 
     /// The damaged records that could not be replaced at the last try.
-    pub fn unrepaired(&self) -> Vec<Unrepaired> {
+    pub(crate) fn unrepaired(&self) -> Vec<Unrepaired> {
         let mut left = self.unrepaired.lock().clone();
         // Skip keys that have left quarantine since, by a new write or an accepted loss.
         left.retain(|unrepaired| self.replica.quarantine.has(&unrepaired.place));
@@ -120,7 +120,7 @@ impl Refill {
         Ok(found)
     }
 
-    pub async fn take(
+    pub(crate) async fn take(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         peer: &Arc<Peer>,

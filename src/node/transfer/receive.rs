@@ -7,7 +7,7 @@
 //!
 //! A vnode is received from its current replicas. If a bucket's n changes, the bucket's keys come from the vnodes of
 //! its old *table* (the vnodes of one replication factor). Each vnode's progress is on disk and belongs to one
-//! transition. After a crash, the bulk copy goes on at its stored key.  Records are merged, never overwritten.
+//! transition. After a crash, the bulk copy goes on at its stored key. Records are merged, never overwritten.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -52,7 +52,7 @@ const PIECE_BYTES_BESIDE_CLIENTS: RangeInclusive<usize> = 16 << 10..=64 << 10;
 
 /// A vnode that is to be received.
 #[derive(Clone, Debug)]
-pub struct Job {
+pub(super) struct Job {
     pub vnode: VnodeId,
     /// The replication factors (tables) of the vnodes from which data is fetched.
     pub from: Vec<ReplicationFactor>,
@@ -71,7 +71,7 @@ impl EpochWork for Transfer {
 
 impl Transfer {
     /// Starts the task that receives vnodes, which runs until the node stops.
-    pub fn start_receiving(self: &Arc<Self>) {
+    pub(crate) fn start_receiving(self: &Arc<Self>) {
         self.runtime.run(EpochRounds::new(self, &self.layout));
     }
 
@@ -403,7 +403,7 @@ impl Transfer {
     }
 
     /// Whether an incoming vnode has all data of its old replicas.
-    pub fn has_received(&self, layout: &Layout, vnode: VnodeId) -> bool {
+    pub(crate) fn has_received(&self, layout: &Layout, vnode: VnodeId) -> bool {
         let Some(transition) = &layout.state.transition else { return true };
         let Some(job) = self.jobs(layout).into_iter().find(|job| job.vnode == vnode) else {
             return true;
@@ -414,7 +414,7 @@ impl Transfer {
     }
 
     /// This node's progress on its work in the current cluster state.
-    pub async fn progress(self: &Arc<Self>) -> Progress {
+    pub(crate) async fn progress(self: &Arc<Self>) -> Progress {
         let layout = self.layout.get().expect("only a serving node is asked");
         let jobs = self.jobs(&layout);
         let by = layout.state.transition_id();

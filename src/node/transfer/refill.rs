@@ -25,7 +25,7 @@ use starling_storage::{Space, Syncing};
 use starling_types::{KeyPath, VnodeId};
 
 /// The name of the task.
-pub const REFILL_TASK: &str = "mending";
+pub(crate) const REFILL_TASK: &str = "mending";
 
 /// The delay before a failed repair is retried.
 const RETRY_EVERY: Duration = Duration::from_secs(2);
@@ -99,7 +99,7 @@ impl Recurring for RefillRounds {
 impl Refill {
     /// Repairs incomplete vnodes and damaged keys, now and whenever some are found, until the node
     /// stops.
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         self.runtime.run(RefillRounds {
             refill: Arc::clone(self),
             logged_reason: None,

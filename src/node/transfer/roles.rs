@@ -30,7 +30,7 @@ impl Transfer {
     ///
     /// To find vnodes to drop, this checks the previous layout `before` and the in-memory state, but does not scan the
     /// disk. At a start, pass the result of [`Transfer::find_unkept`] as `found`.
-    pub async fn work_out_roles(
+    pub(crate) async fn work_out_roles(
         &self,
         layout: &Layout,
         found: BTreeSet<VnodeId>,
@@ -113,7 +113,7 @@ impl Transfer {
 
     /// The vnodes whose data stays here in a layout: this node holds them, is receiving them, or has yet to hand them
     /// over.
-    pub fn kept_vnodes(&self, layout: &Layout) -> BTreeSet<VnodeId> {
+    pub(crate) fn kept_vnodes(&self, layout: &Layout) -> BTreeSet<VnodeId> {
         let me = layout.this();
         let transition = layout.state.transition_id();
         let is_of_me = |former: &&Former| {
@@ -133,7 +133,10 @@ impl Transfer {
     }
 
     /// Scans the disk for vnodes that this node has records or digests of, but should not keep in this layout.
-    pub async fn find_unkept(&self, layout: &Layout) -> Result<BTreeSet<VnodeId>, RolesError> {
+    pub(crate) async fn find_unkept(
+        &self,
+        layout: &Layout,
+    ) -> Result<BTreeSet<VnodeId>, RolesError> {
         let kept = self.kept_vnodes(layout);
         let mut found = BTreeSet::new();
         for space in [Space::Records, Space::Trees] {

@@ -34,14 +34,14 @@ const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 const FEW: ScanLimit = ScanLimit { entries: 16, bytes: 16 << 10 };
 
 /// The size limit of the records in one message. A larger record is sent alone.
-pub const RECORD_BYTES: usize = 1 << 20;
+pub(super) const RECORD_BYTES: usize = 1 << 20;
 
 /// The largest page that is sent.
 const MAX_PAGE_BYTES: u32 = 4 << 20;
 
 impl Source {
     /// Answers a node that receives a vnode, or that asks which of its records are missing here.
-    pub async fn answer_receiver(self: &Arc<Self>, request: Request) -> Reply {
+    pub(crate) async fn answer_receiver(self: &Arc<Self>, request: Request) -> Reply {
         match request {
             Request::Page { vnode, after, max_bytes, to } => {
                 if to.is_some() {
@@ -118,7 +118,7 @@ impl Source {
     /// Whether a key is to be sent from `vnode`: its bucket must have the vnode's replication factor now, and the
     /// factor `to` after the transition. False for keys that an earlier transition left behind and that are not handed
     /// over yet.
-    pub fn goes_to(
+    pub(crate) fn goes_to(
         &self,
         layout: &Layout,
         vnode: VnodeId,
@@ -218,7 +218,7 @@ impl Source {
 
     /// A page of a vnode's husks. None may be left out: a node that reconciles with this replica relies on
     /// it.
-    pub async fn husks(
+    pub(crate) async fn husks(
         self: &Arc<Self>,
         vnode: VnodeId,
         to: ReplicationFactor,
@@ -301,7 +301,11 @@ fn may_be_husk(value: &[u8]) -> bool {
 
 impl Source {
     /// Sends the stored record of a key, whether or not the vnode is complete.
-    pub async fn answer_take(self: &Arc<Self>, path: KeyPath, table: ReplicationFactor) -> Reply {
+    pub(crate) async fn answer_take(
+        self: &Arc<Self>,
+        path: KeyPath,
+        table: ReplicationFactor,
+    ) -> Reply {
         let place = self.layout.place(path, table)?;
         match self.replica.carried(&place).await {
             Ok(carried) => Ok(Answer::Taken(carried)),

@@ -8,7 +8,7 @@
 //! Starling-Versions: 16-17              Starling-Version: 17
 //! ```
 //!
-//! The listener chooses the newest message version that both sides support.  Without a common version, or without
+//! The listener chooses the newest message version that both sides support. Without a common version, or without
 //! the header, it responds with 426 and its own versions.
 
 use bytes::Bytes;

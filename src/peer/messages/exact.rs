@@ -117,8 +117,7 @@ pub struct ExactPage {
     /// No key in the page has a later revision than this. In a query for changes, the feed was read up to this
     /// revision.
     pub read_to: u64,
-    /// A revision that the member had applied before it read. Release 0.3.0 sets this field and `read_to` only in a
-    /// query for changes.
+    /// A revision that the member had applied before it read.
     pub revision: u64,
     /// In a query for changes: the feed still has every deletion after this revision. Earlier deletions may be missing.
     pub complete_after: u64,

@@ -9,7 +9,7 @@ use starling_types::{Bucket, KeyRange, Order, VnodeId};
 ///
 /// A single vnode with [`Part::Heads`] is a special case. If the range starts with a run of deleted records, the
 /// response has checkpoints in that run ([`starling_protocol::listing::Checkpoint`]). Each states that all records up
-/// to some key are deleted. Release 0.2.0 responds with record digests instead, which yield no checkpoint.
+/// to some key are deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListAsk {
     pub bucket: Bucket,

@@ -41,8 +41,8 @@ pub enum Refusal {
     StalePurge(PurgeNumber),
     /// The receiver is already synchronizing the two replicas, by hints or by its own comparison, or its trees are not
     /// ready. Of a forwarded write: it would hold up the others in its bundle, and has to be sent alone. A turn is refused
-    /// in this way if too many writes of its key go alone. From feature level 5 on, of a read or a turn in a gathered bundle:
-    /// the disk is still reading the record, so ask again.
+    /// in this way if too many writes of its key go alone. Of a read or a turn in a gathered bundle:
+    /// the disk is still reading the record, so ask again. Of a question for the state: the node waits because of an older release.
     #[error("it is busy with these replicas, or with their hash trees")]
     Later,
     /// The receiver has no room for more hints.

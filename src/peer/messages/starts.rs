@@ -46,7 +46,7 @@ impl Mark {
     }
 }
 
-/// Details of a boot that [`Hello`] has no fields for. The default is used for older releases, which send no report.
+/// Details of a boot that [`Hello`] has no fields for.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct StartReport {
     /// The last disk position of each earlier boot.
@@ -124,10 +124,9 @@ pub struct Greeting {
 /// The response to a [`Greeting`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct GreetingAnswer {
-    /// The part of the response that release 0.2.0 also sends.
     pub answer: HelloAnswer,
     pub report: StartReport,
-    /// The responder's knowledge of the greeter's data directory. `None` below feature level 2.
+    /// The responder's knowledge of the greeter's data directory.
     pub opinion: Option<Opinion>,
     /// The responder has recorded the greeter's boot, and fsynced it.
     pub is_kept: bool,

@@ -64,15 +64,15 @@ pub struct Status {
     pub starting: Option<StartStage>,
     /// The exact buckets in which the node has a problem or pending work.
     pub exact: Vec<(Bucket, ExactTrouble)>,
-    /// The group members that run on the node. Empty below feature level 3.
+    /// The group members that run on the node.
     pub members: Vec<MemberReport>,
-    /// Peers that count as up, but that this node can't reach. Empty below feature level 3.
+    /// Peers that count as up, but that this node can't reach.
     pub unreached: Vec<NodeId>,
-    /// The names and values of the settings that limit what clients may store. Only at feature levels 3 to 5.
+    /// The names and values of the settings that limit what clients may store. Only below feature level 6.
     pub limits: Vec<(String, u64)>,
     /// The states of the node's indexes.
     pub builds: Vec<super::BuildReport>,
-    /// Sentences that name the files behind the alarms. Empty below feature level 5.
+    /// Sentences that name the files behind the alarms.
     pub files: Vec<String>,
     /// Set while the node has stepped aside for more than a moment.
     pub symptom: Option<super::Symptom>,
@@ -80,7 +80,7 @@ pub struct Status {
     pub expired: Option<(Bucket, u64)>,
     /// The age of each history that a follower has reported to this node, in ms.
     pub history_ages_ms: Vec<(Bucket, u64)>,
-    /// Set once a node with `shutdown_keeps_quorum` has got SIGTERM. `None` below feature level 5.
+    /// Set once a node with `shutdown_keeps_quorum` has got SIGTERM.
     pub stop: Option<StopStage>,
     /// The names and values of the settings that should be equal on all nodes. Empty below feature level 6.
     pub settings: Vec<(String, String)>,

@@ -45,7 +45,7 @@ const SECOND_FORMAT: u8 = 2;
 const THIRD_FORMAT: u8 = 3;
 
 /// The newest format that this release reads. Written only for states that need it.
-pub const NEWEST_FORMAT: u8 = 4;
+pub(super) const NEWEST_FORMAT: u8 = 4;
 
 /// The flags byte of a version.
 const DELETED: u8 = 1;

@@ -9,7 +9,7 @@ pub const MAX_DRIFT_MS: u64 = 500;
 /// Stamps keep rising if wall time goes back by at most this much. A larger step means that the clock was wrong, so
 /// stamps go back too. If they stayed ahead, this node's writes would beat all others in `lww` buckets until wall time
 /// caught up.
-pub const MAX_STEP_BACK_MS: u64 = 60_000;
+pub(super) const MAX_STEP_BACK_MS: u64 = 60_000;
 
 /// A node's clock. Its stamps stay close to wall time, follow every observed stamp, and increase unless wall time goes
 /// back by more than `MAX_STEP_BACK_MS`. Callers pass in the wall time, in ms since 1970.

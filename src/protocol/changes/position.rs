@@ -138,7 +138,6 @@ pub struct FeedPosition {
     /// How far each node's change list was read.
     pub stamps: Stamps,
     pub phase: FeedPhase,
-    /// Empty below feature level 3.
     #[serde(skip)]
     pub witnesses: Witnesses,
 }

@@ -450,7 +450,7 @@ pub(super) mod tests {
     use crate::cluster::formation::{Formation, Founder, FoundingTerms, Next};
     use starling_types::{DataIncarnation, NodeId, PartitionCount, Weight, Zone};
 
-    pub fn formed() -> ClusterState {
+    pub(crate) fn formed() -> ClusterState {
         let id = NodeId::new("a").expect("valid");
         let (zone, weight) = (Zone::default(), Weight::default());
         let founder = Founder { id: id.clone(), peer: "a:1".into(), zone, weight };
@@ -464,7 +464,7 @@ pub(super) mod tests {
         *state
     }
 
-    pub fn written(state: &ClusterState) -> Vec<u8> {
+    pub(crate) fn written(state: &ClusterState) -> Vec<u8> {
         postcard::to_vec(state).expect("plain data always encodes")
     }
 

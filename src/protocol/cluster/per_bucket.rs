@@ -36,7 +36,7 @@ impl<V> Deref for PerBucket<V> {
 
 impl<V: Clone + PartialEq> PerBucket<V> {
     /// Sets or removes a bucket's value. Returns whether that is a change.
-    pub fn put(&mut self, bucket: &Bucket, value: Option<V>) -> bool {
+    pub(super) fn put(&mut self, bucket: &Bucket, value: Option<V>) -> bool {
         let is_changed = self.get(bucket) != value.as_ref();
         if is_changed {
             apply(Arc::make_mut(&mut self.0), [(bucket.clone(), value)]);

@@ -9,7 +9,7 @@ use super::state::{CounterShare, Field, FieldEntry, Item, RunningSum, Shape, Slo
 
 impl Field {
     /// Applies an edit to the root of a document.
-    pub fn edit(&mut self, edit: &DocumentEdit, at: WriteTime) {
+    pub(super) fn edit(&mut self, edit: &DocumentEdit, at: WriteTime) {
         self.make_object(at);
         for (path, action) in &edit.actions {
             let (parents, name) = path.split();
@@ -29,7 +29,7 @@ impl Field {
 
     /// Changes an object's fields from `before` to `after`. Equal fields are left untouched, so that concurrent writes
     /// to them take effect.
-    pub fn replace(&mut self, before: &Fields, after: &Fields, at: WriteTime) {
+    pub(super) fn replace(&mut self, before: &Fields, after: &Fields, at: WriteTime) {
         self.make_object(at);
         for name in before.keys().filter(|name| !after.contains_key(*name)) {
             self.child(name).clear();
@@ -47,14 +47,14 @@ impl Field {
 
     /// Clears this field and its descendants. A writer's counter share is kept, with its increments so far marked as
     /// removed, because that writer may be adding to the share concurrently.
-    pub fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.entries.clear();
         self.shares.iter_mut().for_each(CounterShare::cut_to_its_end);
         self.clear_children();
     }
 
     /// Drops the counter shares of the slot `own` whose increments were all removed, and any fields that become empty.
-    pub fn tidy(&mut self, own: SlotId) {
+    pub(super) fn tidy(&mut self, own: SlotId) {
         self.shares.retain(|share| share.first.slot != own || !share.is_cut_to_its_end());
         self.children.retain(|_, child| {
             child.tidy(own);
@@ -62,7 +62,7 @@ impl Field {
         });
     }
 
-    pub fn make_object(&mut self, at: WriteTime) -> &mut Self {
+    pub(super) fn make_object(&mut self, at: WriteTime) -> &mut Self {
         self.keep_only(Shape::Object);
         if self.entries.is_empty() {
             self.entries = vec![FieldEntry { at, item: Item::ObjectMarker }];

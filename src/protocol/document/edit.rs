@@ -245,13 +245,13 @@ impl Pointer {
     }
 
     /// The names of the objects above the field, and the field's own name.
-    pub fn split(&self) -> (&[String], &String) {
+    pub(super) fn split(&self) -> (&[String], &String) {
         let (last, parents) = self.names.split_last().expect("a path has a name");
         (parents, last)
     }
 
     /// The path's first `names` segments, for an error message.
-    pub fn start(&self, names: usize) -> String {
+    pub(super) fn start(&self, names: usize) -> String {
         let end = self.text.match_indices('/').nth(names).map_or(self.text.len(), |(at, _)| at);
         shortened(&self.text[..end])
     }

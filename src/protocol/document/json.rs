@@ -34,7 +34,7 @@ pub(super) enum Json {
 }
 
 impl Json {
-    pub fn json_type(&self) -> JsonType {
+    pub(super) fn json_type(&self) -> JsonType {
         match self {
             Self::Object(_) => JsonType::Object,
             Self::Array(_) => JsonType::Array,
@@ -49,7 +49,7 @@ impl Json {
     }
 
     /// The nesting depth of objects and arrays.
-    pub fn levels(&self) -> usize {
+    pub(super) fn levels(&self) -> usize {
         match self {
             Self::Scalar(_) => 0,
             Self::Array(elements) => 1 + elements.iter().map(|it| levels_of(it)).max().unwrap_or(0),
@@ -58,7 +58,7 @@ impl Json {
     }
 
     /// JSON equality. Numbers are compared as in an index, so `1` equals `1.0`.
-    pub fn equals(&self, other: &Self) -> bool {
+    pub(super) fn equals(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Scalar(one), Self::Scalar(other)) => are_equal(one, other),
             (Self::Array(one), Self::Array(other)) => {
@@ -73,7 +73,7 @@ impl Json {
     }
 
     /// The length of the canonical text.
-    pub fn length(&self) -> usize {
+    pub(super) fn length(&self) -> usize {
         let mut length = 0;
         self.write(&mut |part| length += part.len());
         length

@@ -141,7 +141,7 @@ pub enum DocumentError {
     /// A limit is exceeded.
     #[error(transparent)]
     TooLarge(#[from] DocumentLimit),
-    /// The stored value can't be parsed, for this reason. Since feature level 4.
+    /// The stored value can't be parsed, for this reason.
     #[error("{0}")]
     Unreadable(String),
 }

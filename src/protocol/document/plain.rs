@@ -32,12 +32,12 @@ pub(super) struct DocumentSize {
 }
 
 impl DocumentSize {
-    pub fn of(fields: &Fields) -> Self {
+    pub(super) fn of(fields: &Fields) -> Self {
         Self { bytes: json::length_of(fields), objects: 1 + json::objects_in(fields) }
     }
 
     /// Refuses a size beyond a limit, unless the document was at least as large before the write.
-    pub fn check(self, before: Self) -> Result<(), DocumentLimit> {
+    pub(super) fn check(self, before: Self) -> Result<(), DocumentLimit> {
         if self.bytes > MOST_DOCUMENT_BYTES.max(before.bytes) {
             return Err(DocumentLimit::Bytes);
         }

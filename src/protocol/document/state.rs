@@ -110,20 +110,20 @@ impl DocumentState {
 }
 
 impl WriteTime {
-    pub fn is_seen_by(self, slots: &Slots) -> bool {
+    pub(super) fn is_seen_by(self, slots: &Slots) -> bool {
         slots.get(&self.slot).is_some_and(|slot| self.time <= slot.time)
     }
 }
 
 impl FieldEntry {
     /// Identifies the entry within its field.
-    pub fn id(&self) -> (WriteTime, u64) {
+    pub(super) fn id(&self) -> (WriteTime, u64) {
         (self.at, if let Item::Added(place, _) = self.item { place } else { 0 })
     }
 }
 
 impl Item {
-    pub fn shape(&self) -> Shape {
+    pub(super) fn shape(&self) -> Shape {
         match self {
             Self::ObjectMarker => Shape::Object,
             Self::ArrayMarker | Self::WholeArray(_) | Self::Added(..) => Shape::Array,
@@ -134,11 +134,11 @@ impl Item {
 }
 
 impl CounterShare {
-    pub fn is_cut_to_its_end(&self) -> bool {
+    pub(super) fn is_cut_to_its_end(&self) -> bool {
         self.cut.time >= self.sum.time
     }
 
-    pub fn cut_to_its_end(&mut self) {
+    pub(super) fn cut_to_its_end(&mut self) {
         self.cut = self.sum;
         self.repeats.clear();
     }
@@ -150,7 +150,7 @@ impl CounterShare {
 }
 
 impl Field {
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty() && self.shares.is_empty() && self.children.is_empty()
     }
 
@@ -160,7 +160,7 @@ impl Field {
 
     /// The field's visible value, and the time of its latest write. If concurrent writes left several types, the type
     /// written last wins.
-    pub fn shown(&self) -> Option<(Json, WriteTime)> {
+    pub(super) fn shown(&self) -> Option<(Json, WriteTime)> {
         let (children, in_children) = self.shown_children();
         let last_increment =
             |share: &CounterShare| WriteTime { time: share.sum.time, slot: share.first.slot };

@@ -117,15 +117,15 @@ pub(super) mod tests {
     use super::*;
     use starling_types::DataIncarnation;
 
-    pub fn disk(node: u128) -> DiskTag {
+    pub(crate) fn disk(node: u128) -> DiskTag {
         DataIncarnation::new(node).into()
     }
 
-    pub fn id(node: u128) -> MemberId {
+    pub(crate) fn id(node: u128) -> MemberId {
         MemberId::new(disk(node), 1)
     }
 
-    pub fn voting(nodes: &[u128]) -> GroupMembers {
+    pub(crate) fn voting(nodes: &[u128]) -> GroupMembers {
         GroupMembers { voters: nodes.iter().map(|node| id(*node)).collect(), ..<_>::default() }
     }
 

@@ -55,7 +55,7 @@ pub(super) enum Scalar<'a> {
 
 impl<'a> Scalar<'a> {
     /// Reads valid JSON without outer white space. `None` for an object or an array.
-    pub fn of(json: &'a str) -> Option<Self> {
+    pub(super) fn of(json: &'a str) -> Option<Self> {
         match json.as_bytes().first()? {
             b'{' | b'[' => None,
             b'n' => Some(Self::Null),
@@ -66,7 +66,7 @@ impl<'a> Scalar<'a> {
     }
 
     /// The range of the first byte for scalars of this type.
-    pub const fn type_bytes(&self) -> Range<u8> {
+    pub(super) const fn type_bytes(&self) -> Range<u8> {
         match self {
             Self::Null => NULL..FALSE,
             Self::Boolean(_) => FALSE..NUMBER,
@@ -75,7 +75,7 @@ impl<'a> Scalar<'a> {
         }
     }
 
-    pub fn write(&self, rules: NumberRules, out: &mut Vec<u8>) {
+    pub(super) fn write(&self, rules: NumberRules, out: &mut Vec<u8>) {
         match self {
             Self::Null => out.push(NULL),
             Self::Boolean(is_true) => out.push(if *is_true { TRUE } else { FALSE }),
@@ -146,7 +146,7 @@ pub fn key_at(position: &[u8]) -> Option<Key> {
 pub(super) struct PositionEnd(Vec<u8>);
 
 impl PositionEnd {
-    pub fn of(key: &Key) -> Self {
+    pub(super) fn of(key: &Key) -> Self {
         let mut end = Vec::with_capacity(key.as_bytes().len() + 3);
         end.push(END_OF_TERM);
         write_escaped(key.as_bytes(), &mut end);

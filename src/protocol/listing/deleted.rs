@@ -61,8 +61,7 @@ impl From<Checkpoint> for ListedRecord {
     }
 }
 
-/// The key and the sum of a received checkpoint. `None` if `record` is only the digest of a single record, which
-/// release 0.2.0 sends instead of checkpoints.
+/// The key and the sum of a received checkpoint. `None` if `record` is not a checkpoint.
 fn received(record: &ListedRecord) -> Option<(&Key, u64)> {
     let is_checkpoint = record.found.as_ref().is_some_and(|found| found.record.is_empty());
     is_checkpoint.then_some((&record.key, record.digest))

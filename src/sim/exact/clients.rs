@@ -26,17 +26,17 @@ use starling_protocol::causality::{Content, Intent, Shown, Value};
 use starling_types::{Bucket, Key, KeyPath, Level, Lifespan, Order, RequestId};
 
 /// The keys that all clients use. The values of the last one expire.
-pub const KEYS: [&str; 4] = ["k/a", "k/b", "k/c", "k/ttl"];
+pub(super) const KEYS: [&str; 4] = ["k/a", "k/b", "k/c", "k/ttl"];
 
 /// How long a client waits for a response.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of attempts of a request with an `Idempotency-Key`.
-pub const TRIES: usize = 500;
+pub(super) const TRIES: usize = 500;
 
 /// One operation of a transaction.
 #[derive(Clone, Debug)]
-pub struct PlannedOperation {
+pub(super) struct PlannedOperation {
     pub key: String,
     pub deed: Deed,
     /// `Some(None)` requires that the key has no value. `Some(Some(..))` requires this value.
@@ -45,18 +45,18 @@ pub struct PlannedOperation {
 
 /// The tokens that a read or a write has returned for a value.
 #[derive(Clone, Debug)]
-pub struct KnownValue {
+pub(super) struct KnownValue {
     revision: u64,
     etag: EtagSet,
     context: String,
 }
 
 /// Whether the values of a key expire.
-pub fn expires(key: &str) -> bool {
+pub(super) fn expires(key: &str) -> bool {
     key == KEYS[3]
 }
 
-pub struct ExactClients {
+pub(super) struct ExactClients {
     stage: Stage,
     pub are_done: AtomicBool,
     counter: AtomicU64,
@@ -67,7 +67,7 @@ pub struct ExactClients {
     pub revisions: Mutex<BTreeMap<u64, (String, Instant)>>,
 }
 
-pub fn terms(level: Option<Level>) -> RequestOptions {
+pub(super) fn terms(level: Option<Level>) -> RequestOptions {
     RequestOptions {
         level,
         sloppy: None,
@@ -77,7 +77,7 @@ pub fn terms(level: Option<Level>) -> RequestOptions {
     }
 }
 
-pub fn path(bucket: &Bucket, key: &str) -> KeyPath {
+pub(super) fn path(bucket: &Bucket, key: &str) -> KeyPath {
     KeyPath { bucket: bucket.clone(), key: Key::new(key.as_bytes().to_vec()).expect("a valid key") }
 }
 
@@ -127,7 +127,7 @@ impl PlannedOperation {
 }
 
 impl ExactClients {
-    pub fn new(stage: &Stage) -> Arc<Self> {
+    pub(super) fn new(stage: &Stage) -> Arc<Self> {
         Arc::new(Self {
             stage: stage.clone(),
             are_done: AtomicBool::new(false),
@@ -139,7 +139,7 @@ impl ExactClients {
     }
 
     /// All requests that have ended.
-    pub fn calls(&self) -> Vec<ExactCall> {
+    pub(super) fn calls(&self) -> Vec<ExactCall> {
         self.calls.lock().clone()
     }
 
@@ -163,7 +163,7 @@ impl ExactClients {
     }
 
     /// Runs one client until `are_done` is set.
-    pub async fn run(self: Arc<Self>, seed: u64) {
+    pub(super) async fn run(self: Arc<Self>, seed: u64) {
         let mut random = StdRng::seed_from_u64(seed);
         while !self.are_done.load(Ordering::Relaxed) {
             let members = self.stage.members();
@@ -225,7 +225,7 @@ impl ExactClients {
     }
 
     /// Reads a key through a node. Returns whether the read succeeded.
-    pub async fn read(&self, node: usize, key: &'static str, level: Option<Level>) -> bool {
+    pub(super) async fn read(&self, node: usize, key: &'static str, level: Option<Level>) -> bool {
         let reading = self.stage.through(node, async move |node, bucket| {
             node.get(Get {
                 path: path(&bucket, key),
@@ -282,17 +282,17 @@ impl ExactClients {
     }
 
     /// Lists the whole bucket.
-    pub async fn list_all(&self) -> bool {
+    pub(super) async fn list_all(&self) -> bool {
         self.list(self.stage.holders()[0], "").await
     }
 
     /// Writes the key that [`Self::read_probe`] reads. Returns whether it was answered.
-    pub async fn write_probe(&self, node: usize) -> bool {
+    pub(super) async fn write_probe(&self, node: usize) -> bool {
         self.transact(node, vec![PlannedOperation::of("probe", Deed::Put(self.count()))]).await
     }
 
     /// Reads the probe key, which only `write_probe` writes.
-    pub async fn read_probe(self: Arc<Self>, node: usize) -> bool {
+    pub(super) async fn read_probe(self: Arc<Self>, node: usize) -> bool {
         self.read(node, "probe", None).await
     }
 

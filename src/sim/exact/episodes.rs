@@ -30,7 +30,7 @@ fn ms(ms: u64) -> Duration {
 }
 
 /// Plays episodes, one at a time.
-pub struct Episodes<'a> {
+pub(super) struct Episodes<'a> {
     pub stage: &'a Stage,
     pub clients: &'a Arc<ExactClients>,
     pub random: StdRng,
@@ -42,7 +42,7 @@ pub struct Episodes<'a> {
 
 impl Episodes<'_> {
     /// Plays a random episode that suits the cluster. Only the last episode may lose nodes permanently.
-    pub async fn play(&mut self, is_last: bool) -> Played {
+    pub(super) async fn play(&mut self, is_last: bool) -> Played {
         let (holders, nodes) = (self.stage.holders().len(), self.stage.members().len());
         let has_spare = self.next_spare < self.stage.world.machines.len();
         match self.random.random_range(0..12) {

@@ -169,7 +169,7 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    pub fn note(&self, what: &str) {
+    pub(crate) fn note(&self, what: &str) {
         self.world.common.trace.note("episode", what);
     }
 
@@ -179,7 +179,7 @@ impl Stage {
     }
 
     /// Starts the nodes, and makes the bucket exact, with `n` replicas if that is given.
-    pub async fn begin(&self, n: Option<u8>) -> Result<(), Violation> {
+    pub(crate) async fn begin(&self, n: Option<u8>) -> Result<(), Violation> {
         (0..self.world.scenario.nodes).for_each(|number| self.power_on(number));
         let patch =
             BucketPatch { exact: Some(Some(true)), n: n.map(Some), ..BucketPatch::default() };
@@ -193,7 +193,7 @@ impl Stage {
         self.operate(what, async move |node, _| node.apply(request).await.is_ok()).await
     }
 
-    pub fn state(&self) -> ClusterState {
+    pub(crate) fn state(&self) -> ClusterState {
         self.world.observer.latest_state().expect("the cluster has formed")
     }
 
@@ -217,7 +217,7 @@ impl Stage {
     }
 
     /// Runs `work` in a node's process. Returns `None` if the node is not serving, dies, or times out.
-    pub async fn through<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+    pub(crate) async fn through<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &self,
         number: usize,
         work: impl FnOnce(Arc<Node>, Bucket) -> F,
@@ -227,7 +227,7 @@ impl Stage {
     }
 
     /// Tries an operator's request on one node after another, until it succeeds.
-    pub async fn operate<F: Future<Output = bool> + Send + 'static>(
+    pub(crate) async fn operate<F: Future<Output = bool> + Send + 'static>(
         &self,
         what: &str,
         work: impl FnOnce(Arc<Node>, Bucket) -> F + Clone,
@@ -245,7 +245,7 @@ impl Stage {
     }
 
     /// The node that leads the group.
-    pub async fn leader(&self) -> Result<usize, Violation> {
+    pub(crate) async fn leader(&self) -> Result<usize, Violation> {
         for holder in self.holders().into_iter().cycle().take(50) {
             let view =
                 self.through(holder, async |node, bucket| node.exact_group(&bucket).await).await;

@@ -34,7 +34,7 @@ use starling_types::{IndexName, Lifespan, Order};
 const NAME: &str = "E6 shop";
 
 /// The beginning of all keys of the shop.
-pub const SHOP: &str = "shop/";
+pub(super) const SHOP: &str = "shop/";
 const ORDERS: &str = "shop/order/";
 const USER: &str = "shop/user/ada";
 const MAIL: &str = "ada@example.org";
@@ -42,7 +42,7 @@ const MAIL: &str = "ada@example.org";
 const OPEN_ORDERS: u64 = 5;
 const CLERKS: u64 = 4;
 
-pub struct Shop {
+pub(super) struct Shop {
     stage: Stage,
     /// The revision at which the user was written. Checks must not change it.
     user_revision: u64,
@@ -117,7 +117,7 @@ fn refusal_of(result: &AtomicResult) -> Option<&ExactFailure> {
 
 impl Shop {
     /// Stores the user and the first orders, and then declares the indexes, so that their builds meet other keys too.
-    pub async fn open(stage: &Stage, random: &mut StdRng) -> Result<Self, Violation> {
+    pub(super) async fn open(stage: &Stage, random: &mut StdRng) -> Result<Self, Violation> {
         let keys = [USER.into()].into_iter().chain((0..OPEN_ORDERS).map(order_key));
         let stored = commit(stage, keys.map(|key| put_open(stage, &key)).collect(), random).await?;
         let indexes = json!({
@@ -136,7 +136,7 @@ impl Shop {
     }
 
     /// Runs the clerks until the other clients are done, and then compares the orders with the ledger.
-    pub async fn run(self, clients: Arc<ExactClients>, seed: u64) -> Result<(), Violation> {
+    pub(super) async fn run(self, clients: Arc<ExactClients>, seed: u64) -> Result<(), Violation> {
         let clerks =
             try_join_all((0..CLERKS).map(|clerk| self.work(&clients, clerk, seed ^ clerk)));
         tokio::try_join!(clerks, badges::run(&self.stage, &clients, seed ^ (CLERKS + 1)))?;

@@ -46,14 +46,14 @@ const READERS: [(&str, Habit); 5] = [
 ];
 
 /// The readers of a run.
-pub struct Followers {
+pub(crate) struct Followers {
     readers: Vec<JoinHandle<BucketCopy>>,
     is_over: Arc<AtomicBool>,
 }
 
 impl Followers {
     /// Starts the readers, if the scenario has any.
-    pub fn start(world: &Arc<World>) -> Self {
+    pub(crate) fn start(world: &Arc<World>) -> Self {
         let is_over = Arc::new(AtomicBool::new(false));
         let habits =
             READERS.into_iter().filter(|_| world.scenario.following == Following::AtRandom);
@@ -66,7 +66,7 @@ impl Followers {
     }
 
     /// Lets the readers catch up with a cluster that has converged, and checks them.
-    pub async fn finish(self, world: &World) -> Vec<Violation> {
+    pub(crate) async fn finish(self, world: &World) -> Vec<Violation> {
         self.is_over.store(true, Ordering::Relaxed);
         let mut violations = Vec::new();
         for reader in self.readers {

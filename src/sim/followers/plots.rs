@@ -28,7 +28,7 @@ macro_rules! plots {
 }
 
 /// All plots, with their names.
-pub const PLOTS: &[(&str, Plot)] = plots![
+pub(crate) const PLOTS: &[(&str, Plot)] = plots![
     writes_reach_few_replicas,
     concurrent_writes_reach_one_replica_each,
     one_replica_has_a_write_when_the_reader_begins,
@@ -46,7 +46,7 @@ pub const PLOTS: &[(&str, Plot)] = plots![
 ];
 
 /// Plays the plot with this number.
-pub async fn play(world: &Arc<World>, number: usize) -> Vec<Violation> {
+pub(crate) async fn play(world: &Arc<World>, number: usize) -> Vec<Violation> {
     let (name, plot) = PLOTS[number];
     world.common.trace.note("plot", name);
     let played = async { plot(&Stage::set(world).await?).await };

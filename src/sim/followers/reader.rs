@@ -19,11 +19,11 @@ use starling_protocol::causality::{Context, Dot, Shown, Version};
 use starling_types::{Bucket, Key, KeyPath, Level, Order, RequestId};
 
 /// A key's visible versions, each with `true` for a value or `false` for a tombstone. Empty if the key has no value.
-pub type ShownDots = Vec<(Dot, bool)>;
+pub(crate) type ShownDots = Vec<(Dot, bool)>;
 
 /// The state of a key, as a reader received it.
 #[derive(Clone, Debug)]
-pub struct ReceivedKey {
+pub(crate) struct ReceivedKey {
     pub key: Key,
     pub shown: ShownDots,
     pub context: Context,
@@ -42,7 +42,7 @@ struct ReceivedPage {
 
 /// The progress that a reader persists after each page.
 #[derive(Clone, Debug)]
-pub struct Bookmark {
+pub(crate) struct Bookmark {
     since: Since,
     /// The number of the last page that had `reset`. Once the reader has caught up, it discards all keys that it last
     /// received before that page, and clears this field.
@@ -51,7 +51,7 @@ pub struct Bookmark {
 
 /// The parameters of a reader's request.
 #[derive(Clone, Copy, Debug)]
-pub struct Manner {
+pub(crate) struct Manner {
     pub limit: usize,
     pub wait: Duration,
     pub timeout: Duration,
@@ -65,7 +65,7 @@ impl Default for Manner {
     }
 }
 
-pub struct BucketCopy {
+pub(crate) struct BucketCopy {
     world: Arc<World>,
     pub bucket: Bucket,
     pub bookmark: Bookmark,
@@ -78,7 +78,7 @@ pub struct BucketCopy {
     pub received: Vec<ReceivedKey>,
 }
 
-pub fn dots_of(shown: &Shown) -> ShownDots {
+pub(crate) fn dots_of(shown: &Shown) -> ShownDots {
     versions_of(shown).iter().map(|version| (version.dot(), !version.is_tombstone())).collect()
 }
 
@@ -91,7 +91,7 @@ fn versions_of(shown: &Shown) -> &[Version] {
 }
 
 /// The options of a quorum request that is not recorded in any client's history.
-pub fn quorum_terms() -> RequestOptions {
+pub(crate) fn quorum_terms() -> RequestOptions {
     RequestOptions {
         level: Some(Level::Quorum),
         sloppy: Some(false),
@@ -101,13 +101,13 @@ pub fn quorum_terms() -> RequestOptions {
     }
 }
 
-pub fn patience(wait: Duration) -> Patience {
+pub(crate) fn patience(wait: Duration) -> Patience {
     Patience { until: Instant::now() + wait, stop: CancellationToken::new() }
 }
 
 /// Runs a client's request in a node's process. Returns `None` if the node is not serving or dies, or if the request
 /// fails.
-pub async fn through<T: Send + 'static, F: Future<Output = Option<T>> + Send + 'static>(
+pub(crate) async fn through<T: Send + 'static, F: Future<Output = Option<T>> + Send + 'static>(
     world: &World,
     number: usize,
     work: impl FnOnce(Arc<Node>) -> F,
@@ -129,7 +129,7 @@ fn received_state(node: &Arc<Node>, bucket: &Bucket, change: &KeyChange) -> Opti
 
 impl BucketCopy {
     /// Creates a reader that starts by copying the whole bucket.
-    pub fn new(world: &Arc<World>, bucket: Bucket) -> Self {
+    pub(crate) fn new(world: &Arc<World>, bucket: Bucket) -> Self {
         let bookmark = Bookmark { since: Since::Beginning, reset_at: None };
         let (world, keys) = (Arc::clone(world), BTreeMap::new());
         Self { world, bucket, bookmark, keys, pages: 0, resets: 0, received: Vec::new() }
@@ -137,7 +137,7 @@ impl BucketCopy {
 
     /// Starts over with `since=now`, and then lists the keys. On failure, returns false and leaves the reader
     /// unchanged.
-    pub async fn begin_now(&mut self, node: usize) -> bool {
+    pub(crate) async fn begin_now(&mut self, node: usize) -> bool {
         let Some(mut pages) = self.fetch(node, Since::Now, Manner::default()).await else {
             return false;
         };
@@ -172,13 +172,13 @@ impl BucketCopy {
     }
 
     /// Sends one request. Returns `caught_up` of its last page; `None` if it has failed.
-    pub async fn ask(&mut self, node: usize, manner: Manner) -> Option<bool> {
+    pub(crate) async fn ask(&mut self, node: usize, manner: Manner) -> Option<bool> {
         let pages = self.fetch(node, self.bookmark.since.clone(), manner).await?;
         pages.into_iter().map(|page| self.take(node, page)).last()
     }
 
     /// Simulates a crash and a restart from `bookmark`. The copied keys are on disk, and survive.
-    pub fn crash(&mut self, bookmark: Bookmark) {
+    pub(crate) fn crash(&mut self, bookmark: Bookmark) {
         self.bookmark = bookmark;
         if self.world.common.bug == Some(PlantedBug::ResetKeptInMemory) {
             self.keys.values_mut().for_each(|(_, came)| *came = 0);
@@ -186,7 +186,7 @@ impl BucketCopy {
     }
 
     /// Whether the copy has these versions of a key. Also true if the reader can't know the key's versions.
-    pub fn has(&self, key: &Key, shown: &ShownDots) -> bool {
+    pub(crate) fn has(&self, key: &Key, shown: &ShownDots) -> bool {
         match self.keys.get(key) {
             Some((held, _)) => held.as_ref().is_none_or(|held| held == shown),
             None => shown.is_empty(),
@@ -194,7 +194,7 @@ impl BucketCopy {
     }
 
     /// Formats the copy's state of a key, for reports.
-    pub fn describe(&self, key: &Key) -> String {
+    pub(crate) fn describe(&self, key: &Key) -> String {
         format!("{:?}", self.keys.get(key).map(|(held, _)| held))
     }
 

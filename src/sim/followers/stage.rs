@@ -21,23 +21,23 @@ use starling_protocol::causality::{Content, Liveness, New, Record, Resolve, Valu
 use starling_types::{Bucket, Level};
 
 /// The result of a plot.
-pub type Played = Result<(), String>;
+pub(crate) type Played = Result<(), String>;
 
 /// The keys that plots use. There are several, because the order of the replicas differs from key to key.
-pub const KEYS: Range<usize> = 0..12;
+pub(crate) const KEYS: Range<usize> = 0..12;
 
 /// The nodes that hold all keys at first.
-pub const ALL: &[usize] = &[0, 1, 2];
+pub(crate) const ALL: &[usize] = &[0, 1, 2];
 
 /// The time limit for a change to reach a waiting reader.
-pub const PROMPTLY: Duration = Duration::from_secs(1);
+pub(crate) const PROMPTLY: Duration = Duration::from_secs(1);
 
 /// The timeout of all other waits.
 const AT_LAST: Duration = Duration::from_secs(60);
 
 /// The kind of a write.
 #[derive(Clone, Copy)]
-pub enum Written {
+pub(crate) enum Written {
     /// A value that replaces all versions on the node that mints it.
     Value,
     /// A value that replaces nothing.
@@ -47,20 +47,20 @@ pub enum Written {
     Deletion,
 }
 
-pub struct Stage {
+pub(crate) struct Stage {
     pub world: Arc<World>,
     bucket: Bucket,
     /// How many values were written.
     values: Cell<u64>,
 }
 
-pub async fn pause(ms: u64) {
+pub(crate) async fn pause(ms: u64) {
     sleep(Duration::from_millis(ms)).await;
 }
 
 impl Stage {
     /// Starts the nodes, and switches `changes` on.
-    pub async fn set(world: &Arc<World>) -> Result<Self, String> {
+    pub(crate) async fn set(world: &Arc<World>) -> Result<Self, String> {
         let stage =
             Self { world: Arc::clone(world), bucket: world.path(0).bucket, values: Cell::new(0) };
         stage.power_on(ALL).await;
@@ -70,7 +70,7 @@ impl Stage {
         Ok(stage)
     }
 
-    pub async fn until(&self, what: &str, mut is_so: impl AsyncFnMut() -> bool) -> Played {
+    pub(crate) async fn until(&self, what: &str, mut is_so: impl AsyncFnMut() -> bool) -> Played {
         let until = Instant::now() + AT_LAST;
         while !is_so().await {
             if Instant::now() >= until {
@@ -82,7 +82,7 @@ impl Stage {
     }
 
     /// Starts machines, without waiting for their nodes.
-    pub async fn power_on(&self, nodes: &[usize]) {
+    pub(crate) async fn power_on(&self, nodes: &[usize]) {
         for &number in nodes {
             let world = Arc::clone(&self.world);
             tokio::spawn(async move { world.power_on(number).await });
@@ -90,30 +90,30 @@ impl Stage {
         pause(3_000).await;
     }
 
-    pub fn kill(&self, nodes: &[usize]) {
+    pub(crate) fn kill(&self, nodes: &[usize]) {
         for number in nodes {
             self.world.machines[*number].end(Ending::PowerCut, &self.world.common);
         }
     }
 
-    pub fn disks(&self, nodes: &[usize], change: impl Fn(&mut DiskFaults)) {
+    pub(crate) fn disks(&self, nodes: &[usize], change: impl Fn(&mut DiskFaults)) {
         nodes.iter().for_each(|number| self.world.machines[*number].set_disk_faults(&change));
     }
 
     /// Creates a reader that will start by copying the whole bucket.
-    pub fn copier(&self) -> BucketCopy {
+    pub(crate) fn copier(&self) -> BucketCopy {
         BucketCopy::new(&self.world, self.bucket.clone())
     }
 
     /// Creates a reader that starts with `since=now`, and lists the existing keys through `node`.
-    pub async fn reader(&self, node: usize) -> Result<BucketCopy, String> {
+    pub(crate) async fn reader(&self, node: usize) -> Result<BucketCopy, String> {
         let mut copy = self.copier();
         self.until("a reader begins", async || copy.begin_now(node).await).await?;
         Ok(copy)
     }
 
     /// Sends a client's write of each key through a node. Returns whether all were acknowledged.
-    pub async fn put(&self, keys: Range<usize>, node: usize, level: Level) -> bool {
+    pub(crate) async fn put(&self, keys: Range<usize>, node: usize, level: Level) -> bool {
         let put = |key| {
             let (path, content) = (self.world.path(key), self.new_value());
             let mutation = Mutation { path, content, seen: Seen::OwnRead, conditions: Vec::new() };
@@ -132,7 +132,7 @@ impl Stage {
 
     /// Writes keys directly to the first of `nodes`, and copies the records to the rest of `nodes`. Nothing else is
     /// replicated.
-    pub async fn write(&self, keys: Range<usize>, what: Written, nodes: &[usize]) -> Played {
+    pub(crate) async fn write(&self, keys: Range<usize>, what: Written, nodes: &[usize]) -> Played {
         let write =
             async |key| {
                 let new = match what {
@@ -164,7 +164,7 @@ impl Stage {
     }
 
     /// Runs repairs until the replicas are equal.
-    pub async fn repair(&self) -> Played {
+    pub(crate) async fn repair(&self) -> Played {
         for node in ALL {
             through(&self.world, *node, |node| async move {
                 Service::begin_repair(&node, false).await.ok()
@@ -180,7 +180,7 @@ impl Stage {
     }
 
     /// Waits until no replica has a record of these keys.
-    pub async fn purged(&self, keys: Range<usize>) -> Played {
+    pub(crate) async fn purged(&self, keys: Range<usize>) -> Played {
         let is_gone = async || {
             last_state(&self.world)[keys.clone()]
                 .iter()
@@ -204,7 +204,7 @@ impl Stage {
     }
 
     /// Runs a write while a reader long-polls `node` for changes. The reader must be up to date within [`PROMPTLY`].
-    pub async fn hears(
+    pub(crate) async fn hears(
         &self,
         copy: &mut BucketCopy,
         node: usize,
@@ -233,7 +233,7 @@ impl Stage {
     }
 
     /// Lets a reader catch up, and checks it. The replicas have to be equal.
-    pub async fn check(&self, copy: &mut BucketCopy, resets: usize) -> Played {
+    pub(crate) async fn check(&self, copy: &mut BucketCopy, resets: usize) -> Played {
         let is_caught_up = catch_up(&self.world, copy, AT_LAST).await;
         match p15::check(&self.world, copy, is_caught_up) {
             Some(violation) => Err(violation.text),

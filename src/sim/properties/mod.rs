@@ -28,7 +28,7 @@ use super::evidence::{Evidence, Violation};
 use super::observer::Observer;
 
 /// Checks the recorded history against all properties.
-pub fn check(evidence: &Evidence, observer: &Observer) -> Vec<Violation> {
+pub(crate) fn check(evidence: &Evidence, observer: &Observer) -> Vec<Violation> {
     let by_key = [
         p01_no_acknowledged_write_lost::check,
         p02_quorum_visibility::check,
@@ -56,7 +56,7 @@ pub fn check(evidence: &Evidence, observer: &Observer) -> Vec<Violation> {
 }
 
 /// Checks one site's final records against the requests and mints of all sites.
-pub fn check_across_sites(evidence: &Evidence) -> Vec<Violation> {
+pub(crate) fn check_across_sites(evidence: &Evidence) -> Vec<Violation> {
     let mut violations = Vec::new();
     for key in &evidence.keys {
         p01_no_acknowledged_write_lost::check(key, evidence.promises, &mut violations);
@@ -68,7 +68,7 @@ pub fn check_across_sites(evidence: &Evidence) -> Vec<Violation> {
 }
 
 /// Checks one site's disks and requests, with the mints of all sites. Consistency levels count only the local site.
-pub fn check_within_site(evidence: &Evidence, observer: &Observer) -> Vec<Violation> {
+pub(crate) fn check_within_site(evidence: &Evidence, observer: &Observer) -> Vec<Violation> {
     let mut violations = Vec::new();
     for key in &evidence.keys {
         p02_quorum_visibility::check(key, evidence.promises, &mut violations);

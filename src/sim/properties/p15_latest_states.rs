@@ -11,13 +11,13 @@ use starling_node::Clock;
 use starling_protocol::causality::{Context, Liveness, Resolve};
 use starling_types::{Key, KeyPath};
 
-pub const NAME: &str = "P15 latest states";
+pub(crate) const NAME: &str = "P15 latest states";
 
 /// An expiry this recent may not be in the feed yet.
 const JUST_EXPIRED_MS: u64 = 2_000;
 
 /// Checks a reader after the replicas have converged.
-pub fn check(world: &World, copy: &BucketCopy, is_caught_up: bool) -> Option<Violation> {
+pub(crate) fn check(world: &World, copy: &BucketCopy, is_caught_up: bool) -> Option<Violation> {
     let is_whole = world.machines.iter().all(|machine| machine.retired().is_none());
     let wrong = match is_caught_up {
         true => missed(world, copy),
@@ -43,7 +43,7 @@ fn missed(world: &World, copy: &BucketCopy) -> Option<String> {
 }
 
 /// Finds a key for which the reader received a state that does not cover the previous state.
-pub fn gone_back(world: &World, copy: &BucketCopy) -> Option<String> {
+pub(crate) fn gone_back(world: &World, copy: &BucketCopy) -> Option<String> {
     if world.scenario.loses_data() {
         return None;
     }

@@ -20,7 +20,7 @@ const MINTED_WITHIN: Duration = Duration::from_secs(600);
 
 /// All reads and writes of one key. An edit's number is its index in `writes`.
 #[derive(Default)]
-pub struct KeyStory {
+pub(crate) struct KeyStory {
     pub writes: Vec<SentWrite>,
     pub reads: Vec<DocumentRead>,
     pub expires: bool,
@@ -29,7 +29,7 @@ pub struct KeyStory {
 }
 
 #[derive(Debug)]
-pub struct SentWrite {
+pub(crate) struct SentWrite {
     pub site: usize,
     pub is_delete: bool,
     pub begun: Instant,
@@ -37,13 +37,13 @@ pub struct SentWrite {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WriteEnd {
+pub(crate) enum WriteEnd {
     NotApplied,
     Unknown,
     Acknowledged { is_quorum: bool, is_sent_once: bool },
 }
 
-pub struct DocumentRead {
+pub(crate) struct DocumentRead {
     pub begun: Instant,
     pub ended: Instant,
     /// The sites whose quorum writes this read must show. Empty for a read below quorum.
@@ -80,7 +80,7 @@ impl SentWrite {
 }
 
 /// Checks each read of a key.
-pub fn check(key: &str, story: &KeyStory) -> Option<Violation> {
+pub(crate) fn check(key: &str, story: &KeyStory) -> Option<Violation> {
     story.reads.iter().find_map(|read| {
         let json = String::from_utf8_lossy(read.json.as_deref().unwrap_or(b"{}"));
         let fault = match serde_json::from_str(&json) {

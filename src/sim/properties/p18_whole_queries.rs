@@ -14,14 +14,14 @@ use tokio::time::Instant;
 
 use crate::evidence::Violation;
 
-pub const NAME: &str = "P18 whole queries";
+pub(crate) const NAME: &str = "P18 whole queries";
 
 /// The number of distinct terms. Each term is a number in `0..TERMS`.
-pub const TERMS: u8 = 5;
+pub(crate) const TERMS: u8 = 5;
 
 /// One write of a key. Each key has a single writer.
 #[derive(Clone, Debug)]
-pub struct IndexedWrite {
+pub(crate) struct IndexedWrite {
     /// Empty for a DELETE.
     pub terms: Vec<u8>,
     /// The time at which the write was acknowledged at quorum, if it was.
@@ -30,7 +30,7 @@ pub struct IndexedWrite {
 
 /// A completed query. Values are identified by the numbers of their writes.
 #[derive(Debug)]
-pub struct Query {
+pub(crate) struct Query {
     pub range: Range<u8>,
     pub is_reversed: bool,
     /// The only key that the index covers, if it has a prefix.
@@ -48,7 +48,7 @@ pub struct Query {
 }
 
 /// Checks a query against `writes`, which is indexed by key.
-pub fn check(query: &Query, writes: &[Vec<IndexedWrite>]) -> Option<Violation> {
+pub(crate) fn check(query: &Query, writes: &[Vec<IndexedWrite>]) -> Option<Violation> {
     let mut covered = writes.iter().enumerate().filter(|(key, _)| query.covers(*key));
     let wrong = match query.count {
         Some(count) => check_count(query, count, covered),

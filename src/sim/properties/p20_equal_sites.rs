@@ -18,7 +18,7 @@ const NAME: &str = "P20 equal sites";
 const QUIET_FOR: Duration = Duration::from_secs(5);
 
 /// Waits until the sites have converged, and checks that they stay quiet.
-pub async fn check(sites: &Deployment, within: Duration) -> Checked {
+pub(crate) async fn check(sites: &Deployment, within: Duration) -> Checked {
     // A transition may be decided late, and cause a full copy. In that case, restart the check.
     loop {
         let before = epochs(sites);
@@ -42,7 +42,7 @@ fn epochs(sites: &Deployment) -> Vec<Option<starling_types::Epoch>> {
 }
 
 /// Waits until the sites are equal, and then until every pull has caught up to that moment.
-pub async fn converge(sites: &Deployment, within: Duration) -> Checked {
+pub(crate) async fn converge(sites: &Deployment, within: Duration) -> Checked {
     let (until, mut equal_since) = (Instant::now() + within, None);
     loop {
         let repair = async |site: usize| {

@@ -11,25 +11,25 @@ use crate::evidence::Violation;
 const NAME: &str = "P21 narrow conditions";
 
 /// A set of edits of one key: edit 7 is bit 7.
-pub type EditSet = i64;
+pub(crate) type EditSet = i64;
 
 /// The writes of a key from which only conditional writes remove anything.
 #[derive(Default)]
-pub struct ConditionStory {
+pub(crate) struct ConditionStory {
     /// For each edit, the time at which a quorum acknowledged it.
     pub edits: Vec<Option<Instant>>,
     /// The conditional writes that may have been applied, by their `Idempotency-Key`.
     pub removals: BTreeMap<u64, Removal>,
 }
 
-pub struct Removal {
+pub(crate) struct Removal {
     pub begun: Instant,
     /// The edits in the response that the condition came from.
     pub seen: EditSet,
 }
 
 /// Checks each quorum read of a key.
-pub fn check(key: &str, story: &KeyStory) -> Option<Violation> {
+pub(crate) fn check(key: &str, story: &KeyStory) -> Option<Violation> {
     let mut reads = story.reads.iter().filter(|read| !read.covers.is_empty());
     let lost = reads.find_map(|read| lost_edit(read, &story.conditions))?;
     let text = format!("{key}: edit {lost} is missing, and no conditional write had seen it");

@@ -10,7 +10,7 @@ const NAME: &str = "P22 clients win";
 
 /// The last write of a client to a key.
 #[derive(Clone, Copy, Debug)]
-pub enum ClientWrite {
+pub(crate) enum ClientWrite {
     Put,
     Delete,
     SetTitle,
@@ -18,14 +18,14 @@ pub enum ClientWrite {
 }
 
 /// A client's write that a quorum has acknowledged.
-pub struct Rival {
+pub(crate) struct Rival {
     pub write: ClientWrite,
     pub acknowledged: Instant,
 }
 
 impl ClientWrite {
     /// The value or the edit. `None` for a DELETE.
-    pub fn body(self) -> Option<Value> {
+    pub(crate) fn body(self) -> Option<Value> {
         match self {
             Self::Put => Some(json!({"title": "client", "same": 1})),
             Self::Delete => None,
@@ -43,7 +43,7 @@ impl ClientWrite {
     }
 }
 
-pub fn check(key: &str, story: &KeyStory) -> Option<Violation> {
+pub(crate) fn check(key: &str, story: &KeyStory) -> Option<Violation> {
     let Rival { write, acknowledged } = story.rival.as_ref()?;
     let later = story.reads.iter().filter(|it| !it.covers.is_empty() && it.begun >= *acknowledged);
     let mut shown = later.map(|read| serde_json::from_slice::<Value>(read.json.as_ref()?).ok());

@@ -18,7 +18,7 @@ const END_MS: u64 = SAFETY_PHASE.as_millis() as u64;
 const FEWEST_NODES: usize = 3;
 
 /// The plan of a run with several sites. Sites are counted from 0.
-pub struct SitesScenario {
+pub(crate) struct SitesScenario {
     /// All sites have the same keys.
     pub sites: Vec<Scenario>,
     pub clients: Vec<ClientPlan>,
@@ -31,7 +31,7 @@ pub struct SitesScenario {
 
 /// A period in which one site's calls to another fail. Calls in the other direction still work.
 #[derive(Clone, Copy, Debug)]
-pub struct PlannedCut {
+pub(crate) struct PlannedCut {
     pub at_ms: u64,
     pub for_ms: u64,
     pub from: usize,
@@ -42,7 +42,7 @@ pub struct PlannedCut {
 
 /// An action of operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SitesChange {
+pub(crate) enum SitesChange {
     Join(usize),
     /// The other sites remove this site one by one, with a pause after each removal.
     Remove(usize, Duration),
@@ -56,7 +56,7 @@ pub enum SitesChange {
 
 impl SitesScenario {
     /// Every fourth seed edits documents. The others use siblings and `lww`, and a third of them roll a site back.
-    pub fn from_seed(seed: u64) -> Self {
+    pub(crate) fn from_seed(seed: u64) -> Self {
         let (mut scenario, random) =
             (Self::draw(seed), &mut StdRng::seed_from_u64(seed ^ 0x517e_7000));
         let site = random.random_range(0..scenario.sites.len());
@@ -117,7 +117,7 @@ impl SitesScenario {
     }
 
     /// The sites that share the buckets from the start.
-    pub fn founders(&self) -> Vec<usize> {
+    pub(crate) fn founders(&self) -> Vec<usize> {
         let joins = |site| self.changes.iter().any(|(_, it)| *it == SitesChange::Join(site));
         (0..self.sites.len()).filter(|site| !joins(*site)).collect()
     }
@@ -125,7 +125,7 @@ impl SitesScenario {
 
 /// A site with three nodes and no faults. It purges deletions after a second. Each site needs its own seed, because
 /// equal seeds generate equal actors.
-pub fn calm_site(random: &mut StdRng, keys: Vec<KeyPlan>) -> Scenario {
+pub(crate) fn calm_site(random: &mut StdRng, keys: Vec<KeyPlan>) -> Scenario {
     Scenario {
         seed: random.random(),
         nodes: FEWEST_NODES,

@@ -12,7 +12,7 @@ use crate::exact::Stage;
 use crate::world::address;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sickness {
+pub(super) enum Sickness {
     HangingDisk,
     SlowSyncs,
     SlowReads,
@@ -29,7 +29,7 @@ const fn ms(count: u64) -> Duration {
 }
 
 impl Sickness {
-    pub const ALL: [Self; 9] = [
+    pub(super) const ALL: [Self; 9] = [
         Self::HangingDisk,
         Self::SlowSyncs,
         Self::SlowReads,
@@ -42,16 +42,16 @@ impl Sickness {
     ];
 
     /// Whether the node stops responding, and so can't step aside.
-    pub const fn silences(self) -> bool {
+    pub(super) const fn silences(self) -> bool {
         matches!(self, Self::Paused | Self::Dead)
     }
 
-    pub const fn is_shared(self) -> bool {
+    pub(super) const fn is_shared(self) -> bool {
         matches!(self, Self::AllDisksSlow | Self::AllLinksSlow)
     }
 
     /// Lasts for [`FAULT_LASTS`]. In one run of three, a sick node is healthy for the middle third of that time.
-    pub async fn inflict(self, stage: &Stage, node: usize, random: &mut StdRng) {
+    pub(super) async fn inflict(self, stage: &Stage, node: usize, random: &mut StdRng) {
         let flaps = !self.silences() && random.random_ratio(1, 3);
         let lasts = if flaps { FAULT_LASTS / 3 } else { FAULT_LASTS };
         self.bout(stage, node, lasts, random).await;

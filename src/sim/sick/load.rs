@@ -21,7 +21,7 @@ const REQUEST_EVERY: Duration = Duration::from_millis(10);
 const RACE_EVERY: Duration = Duration::from_millis(40);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RequestKind {
+pub(super) enum RequestKind {
     Get,
     BusyGet,
     Put,
@@ -50,12 +50,12 @@ impl RequestKind {
         Self::BusyPutAtAll,
     ];
 
-    pub const fn is_write(self) -> bool {
+    pub(super) const fn is_write(self) -> bool {
         !matches!(self, Self::Get | Self::BusyGet)
     }
 }
 
-pub struct TimedRequest {
+pub(super) struct TimedRequest {
     pub kind: RequestKind,
     pub node: usize,
     pub begun: Instant,
@@ -66,7 +66,7 @@ pub struct TimedRequest {
 }
 
 /// The sick node is the first replica of the busy keys, and leads the exact bucket.
-pub struct OpenLoad {
+pub(super) struct OpenLoad {
     exact: Stage,
     ordinary: Stage,
     documents: Stage,
@@ -88,7 +88,7 @@ fn keys_of(stage: &Stage, node: usize, prefix: &str) -> impl Iterator<Item = Str
 }
 
 impl OpenLoad {
-    pub async fn prepare(exact: &Stage, sick: usize) -> Result<Arc<Self>, Violation> {
+    pub(super) async fn prepare(exact: &Stage, sick: usize) -> Result<Arc<Self>, Violation> {
         let ordinary = exact.ordinary();
         let documents = Stage { bucket: Bucket::new("documents").expect("valid"), ..exact.clone() };
         let patch = BucketPatch { documents: Some(Some(true)), ..BucketPatch::default() };
@@ -109,7 +109,7 @@ impl OpenLoad {
     }
 
     /// Sends all kinds of request through the healthy nodes. The level `all` is used only from `all_from` on.
-    pub async fn send_until(
+    pub(super) async fn send_until(
         self: &Arc<Self>,
         end: Instant,
         all_from: Instant,
@@ -179,7 +179,7 @@ impl OpenLoad {
     }
 
     /// Lets the sick node and two healthy ones race to create keys of the sick node. Returns the keys with two winners.
-    pub async fn race_until(self: &Arc<Self>, end: Instant, seed: u64) -> Vec<String> {
+    pub(super) async fn race_until(self: &Arc<Self>, end: Instant, seed: u64) -> Vec<String> {
         let mut random = StdRng::seed_from_u64(seed);
         let mut races = Vec::new();
         for key in keys_of(&self.ordinary, self.sick, "race").take_while(|_| Instant::now() < end) {
@@ -211,7 +211,7 @@ impl OpenLoad {
     }
 
     /// Checks that no increment was lost or done twice on its way to another minter.
-    pub async fn check_counter(&self, requests: &[TimedRequest]) -> Result<(), Violation> {
+    pub(super) async fn check_counter(&self, requests: &[TimedRequest]) -> Result<(), Violation> {
         let increments = requests.iter().filter(|it| it.kind == RequestKind::BusyIncrement);
         let acknowledged = increments.clone().filter(|it| it.error.is_none()).count();
         let possible = acknowledged as u64..=increments.count() as u64;

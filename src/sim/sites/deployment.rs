@@ -31,9 +31,9 @@ use starling_types::{Bucket, Release, SiteName};
 const ACCEPTED_WITHIN: Duration = Duration::from_secs(300);
 
 /// The outcome of a part of a run.
-pub type Checked<T = ()> = Result<T, Violation>;
+pub(crate) type Checked<T = ()> = Result<T, Violation>;
 
-pub struct Deployment {
+pub(crate) struct Deployment {
     /// Indexed by site.
     pub worlds: Vec<Arc<World>>,
     pub network: Arc<SiteNetwork>,
@@ -42,13 +42,13 @@ pub struct Deployment {
     members: RefCell<Vec<usize>>,
 }
 
-pub fn site_name(site: usize) -> SiteName {
+pub(crate) fn site_name(site: usize) -> SiteName {
     SiteName::new(name_of(site)).expect("a valid name")
 }
 
 impl Deployment {
     /// Starts a cluster for each scenario, and calls `play`.
-    pub fn play(
+    pub(crate) fn play(
         sites: &[Scenario],
         options: &Options,
         play: impl AsyncFnOnce(&Self) -> RunOutcome,
@@ -77,17 +77,17 @@ impl Deployment {
     }
 
     /// The sites that have joined, and were not removed.
-    pub fn members(&self) -> Vec<usize> {
+    pub(crate) fn members(&self) -> Vec<usize> {
         self.members.borrow().clone()
     }
 
-    pub fn buckets(&self) -> BTreeSet<Bucket> {
+    pub(crate) fn buckets(&self) -> BTreeSet<Bucket> {
         let world = &self.worlds[0];
         (0..world.scenario.keys.len()).map(|key| world.path(key).bucket).collect()
     }
 
     /// Shares all buckets with new sites, in the order that the manual gives.
-    pub async fn join(&self, new: &[usize]) -> Checked {
+    pub(crate) async fn join(&self, new: &[usize]) -> Checked {
         let all = [&self.members(), new].concat();
         self.introduce(&all).await?;
         for bucket in self.buckets() {
@@ -105,7 +105,7 @@ impl Deployment {
     }
 
     /// Runs `site add` at each of these sites for all others.
-    pub async fn introduce(&self, sites: &[usize]) -> Checked {
+    pub(crate) async fn introduce(&self, sites: &[usize]) -> Checked {
         for &at in sites {
             for &other in sites.iter().filter(|other| **other != at) {
                 let change = SiteChange { urls: self.network.urls_of(other), ..<_>::default() };
@@ -116,7 +116,7 @@ impl Deployment {
     }
 
     /// The bucket patch that makes the site `at` share with the other `sites`.
-    pub fn list_of_sites(&self, at: usize, sites: &[usize]) -> BucketPatch {
+    pub(crate) fn list_of_sites(&self, at: usize, sites: &[usize]) -> BucketPatch {
         let others = sites.iter().copied().filter(|site| *site != at).map(site_name);
         let has_documents = self.worlds[at].scenario.workload == Workload::Editors;
         BucketPatch {
@@ -127,7 +127,7 @@ impl Deployment {
     }
 
     /// Removes `site` at all other sites, with a pause after each removal. The removed site keeps running.
-    pub async fn remove(&self, site: usize, pause: Duration) -> Checked {
+    pub(crate) async fn remove(&self, site: usize, pause: Duration) -> Checked {
         for at in self.members().into_iter().filter(|at| *at != site) {
             self.order(at, site, SiteOrder::Remove).await?;
             sleep(pause).await;
@@ -137,7 +137,7 @@ impl Deployment {
     }
 
     /// Runs a `starling site` command at the site `at`, with the site `about` as its argument.
-    pub async fn order(&self, at: usize, about: usize, order: SiteOrder) -> Checked {
+    pub(crate) async fn order(&self, at: usize, about: usize, order: SiteOrder) -> Checked {
         let is_gone = || {
             let state = self.worlds[at].observer.latest_state();
             state.is_some_and(|state| state.features.sites().named(&site_name(about)).is_err())
@@ -156,12 +156,12 @@ impl Deployment {
     }
 
     /// Copies the disks of all machines of a site at one moment.
-    pub fn snapshots(&self, site: usize) -> Vec<MemoryStore> {
+    pub(crate) fn snapshots(&self, site: usize) -> Vec<MemoryStore> {
         self.worlds[site].machines.iter().map(|machine| machine.snapshot()).collect()
     }
 
     /// Cuts a machine's power, and starts it on a snapshot of its disk.
-    pub fn restore(&self, site: usize, number: usize, snapshot: MemoryStore) {
+    pub(crate) fn restore(&self, site: usize, number: usize, snapshot: MemoryStore) {
         let world = Arc::clone(&self.worlds[site]);
         world.common.trace.note(&world.machines[number].name, "is restored from a snapshot");
         world.machines[number].end(Ending::PowerCut, &world.common);
@@ -170,7 +170,7 @@ impl Deployment {
     }
 
     /// Restores all machines of a site.
-    pub fn roll_back(&self, site: usize, snapshots: Vec<MemoryStore>) {
+    pub(crate) fn roll_back(&self, site: usize, snapshots: Vec<MemoryStore>) {
         self.worlds[site].observer.roll_back(&snapshots);
         snapshots.into_iter().enumerate().for_each(|(number, it)| self.restore(site, number, it));
         // Late messages arrive while all machines are off. No connection outlives the restore, so none may tell the
@@ -179,7 +179,7 @@ impl Deployment {
     }
 
     /// Waits until a site has stored that it was rolled back. If a node looks older than its peers, that begins an era.
-    pub async fn halts(&self, site: usize) -> Checked {
+    pub(crate) async fn halts(&self, site: usize) -> Checked {
         let (observer, until) = (&self.worlds[site].observer, Instant::now() + ACCEPTED_WITHIN);
         let has_noticed = |history: &SiteHistory| history.halt.is_some() || history.era > 0;
         while !observer
@@ -198,12 +198,12 @@ impl Deployment {
     }
 
     /// Runs `starling site rejoin`.
-    pub async fn rejoin(&self, site: usize) -> Checked {
+    pub(crate) async fn rejoin(&self, site: usize) -> Checked {
         self.insist(site, "site rejoin", |node| async move { node.rejoin_sites().await }).await
     }
 
     /// Waits until each other site would tell the rejoin of `site` that it has all writes made so far.
-    pub async fn pulled_from(&self, site: usize) -> Checked {
+    pub(crate) async fn pulled_from(&self, site: usize) -> Checked {
         let cluster_of = |at: usize| {
             HexClusterId(self.worlds[at].observer.latest_state().expect("it has formed").cluster)
         };
@@ -256,6 +256,6 @@ impl Deployment {
 }
 
 /// Adds the site's name to a violation.
-pub fn at_site(site: usize, Violation { property, text }: Violation) -> Violation {
+pub(crate) fn at_site(site: usize, Violation { property, text }: Violation) -> Violation {
     Violation::new(property, format!("at site {}: {text}", name_of(site)))
 }

@@ -31,7 +31,7 @@ const LATE_MS: RangeInclusive<u64> = 1_000..=19_000;
 
 /// The purpose of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Question {
+pub(crate) enum Question {
     Describe,
     Changes,
     Records,
@@ -54,14 +54,14 @@ impl Question {
 
 /// One half of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Leg {
+pub(crate) enum Leg {
     Request(Question),
     Response(Question),
 }
 
 /// The effect of a gate on the calls of one site to another.
 #[derive(Clone, Copy, Debug)]
-pub enum Blockage {
+pub(crate) enum Blockage {
     Hold(Leg),
     HoldAll,
     Refuse(Leg),
@@ -90,11 +90,11 @@ impl GateState {
 
 /// Blocks messages until it is dropped. Held messages then arrive, unless their caller has given up.
 #[must_use]
-pub struct Gate(Arc<GateState>);
+pub(crate) struct Gate(Arc<GateState>);
 
 impl Gate {
     /// Counts the messages that this gate has held or refused.
-    pub fn caught(&self) -> usize {
+    pub(crate) fn caught(&self) -> usize {
         self.0.caught.load(Ordering::Relaxed)
     }
 }
@@ -114,7 +114,7 @@ struct SiteHost {
     machine: usize,
 }
 
-pub struct SiteNetwork {
+pub(crate) struct SiteNetwork {
     trace: Trace,
     state: Mutex<SiteNetworkState>,
 }
@@ -130,7 +130,7 @@ struct SiteNetworkState {
 
 impl SiteNetwork {
     /// Creates a network without faults, and with a round trip of 100 ms.
-    pub fn new(seed: u64, trace: Trace) -> Arc<Self> {
+    pub(crate) fn new(seed: u64, trace: Trace) -> Arc<Self> {
         let state = SiteNetworkState {
             hosts: BTreeMap::new(),
             random: StdRng::seed_from_u64(seed ^ 0x517e_4e74),
@@ -142,31 +142,31 @@ impl SiteNetwork {
         Arc::new(Self { trace, state: Mutex::new(state) })
     }
 
-    pub fn transport_of(self: &Arc<Self>, site: usize) -> Arc<dyn SiteTransport> {
+    pub(crate) fn transport_of(self: &Arc<Self>, site: usize) -> Arc<dyn SiteTransport> {
         Arc::new(SiteUplink { network: Arc::clone(self), site })
     }
 
     /// Gives each machine of a site a URL.
-    pub fn attach(&self, site: usize, world: &Arc<World>) {
+    pub(crate) fn attach(&self, site: usize, world: &Arc<World>) {
         for machine in 0..world.machines.len() {
             let host = SiteHost { site, world: Arc::downgrade(world), machine };
             self.state.lock().hosts.insert(format!("{}/{}", name_of(site), node_id(machine)), host);
         }
     }
 
-    pub fn urls_of(&self, site: usize) -> Vec<String> {
+    pub(crate) fn urls_of(&self, site: usize) -> Vec<String> {
         let state = self.state.lock();
         state.hosts.iter().filter(|(_, it)| it.site == site).map(|(url, _)| url.clone()).collect()
     }
 
     /// Sets the usual delay of a message. `loss` is the probability of a lost message, and also of a late one.
-    pub fn set_weather(&self, delay_ms: RangeInclusive<u64>, loss: f64) {
+    pub(crate) fn set_weather(&self, delay_ms: RangeInclusive<u64>, loss: f64) {
         let mut state = self.state.lock();
         (state.delay_ms, state.loss) = (delay_ms, loss);
     }
 
     /// Blocks calls of the site `from` to the site `to`.
-    pub fn block(&self, from: usize, to: usize, blockage: Blockage) -> Gate {
+    pub(crate) fn block(&self, from: usize, to: usize, blockage: Blockage) -> Gate {
         self.trace.note("gate", &format!("{} calls {}: {blockage:?}", name_of(from), name_of(to)));
         let (caught, opened) = (AtomicUsize::new(0), CancellationToken::new());
         let gate = Arc::new(GateState { pair: (from, to), blockage, caught, opened });
@@ -175,7 +175,7 @@ impl SiteNetwork {
     }
 
     /// Counts the requests for records so far.
-    pub fn fetches(&self) -> usize {
+    pub(crate) fn fetches(&self) -> usize {
         self.state.lock().fetches
     }
 

@@ -31,13 +31,13 @@ const STAGED: &str = "the plot is played";
 const AT_LAST: Duration = Duration::from_secs(40);
 
 /// Long enough for an unobstructed purge, but shorter than the timeout of a held fetch.
-pub const PURGE_TIME: Duration = Duration::from_secs(6);
+pub(super) const PURGE_TIME: Duration = Duration::from_secs(6);
 
 /// Long enough for a long poll of changes to end, and for a pull's progress note to reach all nodes.
-pub const ROUND_TIME: Duration = Duration::from_secs(2);
+pub(super) const ROUND_TIME: Duration = Duration::from_secs(2);
 
 /// Sites of three nodes, with one key.
-pub struct SiteStage<'a> {
+pub(super) struct SiteStage<'a> {
     pub sites: &'a Deployment,
 }
 
@@ -54,11 +54,11 @@ impl SiteStage<'_> {
         self.sites.worlds[0].path(0)
     }
 
-    pub fn block(&self, from: usize, to: usize, blockage: Blockage) -> Gate {
+    pub(super) fn block(&self, from: usize, to: usize, blockage: Blockage) -> Gate {
         self.sites.network.block(from, to, blockage)
     }
 
-    pub async fn until(&self, what: &str, is_so: impl Fn() -> bool) -> Checked {
+    pub(super) async fn until(&self, what: &str, is_so: impl Fn() -> bool) -> Checked {
         let until = Instant::now() + AT_LAST;
         while !is_so() {
             if Instant::now() >= until {
@@ -84,12 +84,12 @@ impl SiteStage<'_> {
     }
 
     /// Writes a value as a sibling of any others. Returns its context.
-    pub async fn put(&self, site: usize, value: ValueId) -> Checked<String> {
+    pub(super) async fn put(&self, site: usize, value: ValueId) -> Checked<String> {
         self.write(site, content(value), None).await
     }
 
     /// Deletes the value with this context, which may come from another site.
-    pub async fn delete(&self, site: usize, context: String) -> Checked {
+    pub(super) async fn delete(&self, site: usize, context: String) -> Checked {
         self.write(site, Content::Tombstone, Some(context)).await.map(drop)
     }
 
@@ -106,7 +106,7 @@ impl SiteStage<'_> {
     }
 
     /// Writes a value with a `ttl`, as the clients do. A second call with the same value is a retry.
-    pub async fn put_expiring(&self, site: usize, value: ValueId, ttl: &str) -> Checked {
+    pub(super) async fn put_expiring(&self, site: usize, value: ValueId, ttl: &str) -> Checked {
         let lifespan = ttl.parse().expect("plots have valid ttls");
         let intent = Some(Intent { key: value as u128, request: 0 });
         self.request(site, "a write with a ttl", |node, path| async move {
@@ -120,7 +120,7 @@ impl SiteStage<'_> {
         .await
     }
 
-    pub async fn put_on_one_replica(&self, site: usize, value: ValueId) -> Checked {
+    pub(super) async fn put_on_one_replica(&self, site: usize, value: ValueId) -> Checked {
         self.request(site, "a lone write", |node, path| async move {
             node.write_alone(path, content(value).into(), false).await.map(drop)
         })
@@ -128,7 +128,7 @@ impl SiteStage<'_> {
     }
 
     /// Writes a value, and waits until all sites have pulled it and echoed it back.
-    pub async fn put_everywhere(&self, site: usize, value: ValueId) -> Checked<String> {
+    pub(super) async fn put_everywhere(&self, site: usize, value: ValueId) -> Checked<String> {
         let context = self.put(site, value).await?;
         self.all_catch_up().await?;
         self.all_catch_up().await?;
@@ -150,7 +150,7 @@ impl SiteStage<'_> {
     }
 
     /// Waits like `starling site wait`.
-    pub async fn catches_up(&self, at: usize, from: usize) -> Checked {
+    pub(super) async fn catches_up(&self, at: usize, from: usize) -> Checked {
         let begun = Instant::now();
         let is_past = |pull: Option<PullView>| {
             pull.and_then(|it| it.behind_seconds)
@@ -159,7 +159,7 @@ impl SiteStage<'_> {
         self.until("a site has caught up", || self.pulls(at, from).all(is_past)).await
     }
 
-    pub async fn all_catch_up(&self) -> Checked {
+    pub(super) async fn all_catch_up(&self) -> Checked {
         let members = self.sites.members();
         let pairs = members.iter().flat_map(|at| members.iter().map(move |from| (*at, *from)));
         let waits =
@@ -168,18 +168,18 @@ impl SiteStage<'_> {
     }
 
     /// The number of the node that pulls.
-    pub fn puller(&self, at: usize, from: usize) -> usize {
+    pub(super) fn puller(&self, at: usize, from: usize) -> usize {
         node_number(&self.pulls(at, from).flatten().next().expect("the bucket is shared").node)
     }
 
     /// Cuts a machine's power. It starts again before the checks at the end.
-    pub fn kill(&self, site: usize, machine: usize) {
+    pub(super) fn kill(&self, site: usize, machine: usize) {
         let world = &self.sites.worlds[site];
         world.machines[machine].end(Ending::PowerCut, &world.common);
     }
 
     /// Damages the key on all replicas of a site.
-    pub async fn damage_key(&self, site: usize) -> Checked {
+    pub(super) async fn damage_key(&self, site: usize) -> Checked {
         let world = &self.sites.worlds[site];
         for running in world.machines.iter().filter_map(|machine| machine.running()) {
             for (key, value) in running.disk.memory().entries(Space::Records) {
@@ -192,12 +192,12 @@ impl SiteStage<'_> {
         }
     }
 
-    pub async fn is_readable(&self, site: usize) -> bool {
+    pub(super) async fn is_readable(&self, site: usize) -> bool {
         self.get(site).await.is_ok()
     }
 
     /// Has operators accept the loss of all damaged keys.
-    pub async fn accept_loss(&self, site: usize) {
+    pub(super) async fn accept_loss(&self, site: usize) {
         let world = &self.sites.worlds[site];
         for number in 0..world.machines.len() {
             through(
@@ -210,7 +210,7 @@ impl SiteStage<'_> {
     }
 
     /// Leaves a site with one replica of the key, and waits until its data has moved.
-    pub async fn keep_one_replica(&self, site: usize) -> Checked {
+    pub(super) async fn keep_one_replica(&self, site: usize) -> Checked {
         let patch = BucketPatch { n: Some(Some(1)), ..BucketPatch::default() };
         let resize = |node: Arc<Node>, path: KeyPath| async move {
             node.patch_bucket(path.bucket, patch).await.ok()
@@ -220,30 +220,30 @@ impl SiteStage<'_> {
     }
 
     /// Waits until all nodes of a site serve, and its ring no longer changes.
-    pub async fn recovers(&self, site: usize) -> Checked {
+    pub(super) async fn recovers(&self, site: usize) -> Checked {
         sleep(ROUND_TIME).await;
         recovered(&self.sites.worlds[site]).await
     }
 
     /// The first machine of a site that stores the key.
-    pub fn holder(&self, site: usize) -> usize {
+    pub(super) fn holder(&self, site: usize) -> usize {
         let mut disks = self.sites.snapshots(site).into_iter();
         disks.position(|disk| !disk.entries(Space::Records).is_empty()).expect("the key is stored")
     }
 
-    pub fn move_clocks(&self, site: usize, by_ms: i64) {
+    pub(super) fn move_clocks(&self, site: usize, by_ms: i64) {
         self.sites.worlds[site].machines.iter().for_each(|machine| machine.clock.jump(by_ms));
     }
 
     /// Fills the disks of all machines of a site except the first, or gives them room again.
-    pub fn fill_other_disks(&self, site: usize, is_full: bool) {
+    pub(super) fn fill_other_disks(&self, site: usize, is_full: bool) {
         let free_bytes = if is_full { 0 } else { DiskFaults::default().free_bytes };
         let others = self.sites.worlds[site].machines.iter().skip(1);
         others.for_each(|machine| machine.set_disk_faults(|faults| faults.free_bytes = free_bytes));
     }
 
     /// Gives a site's later values a `ttl` of an hour.
-    pub async fn expire_in_an_hour(&self, site: usize) -> Checked {
+    pub(super) async fn expire_in_an_hour(&self, site: usize) -> Checked {
         let patch = BucketPatch { ttl: Some("1h".parse().ok()), ..BucketPatch::default() };
         let set = |node: Arc<Node>, path: KeyPath| async move {
             node.patch_bucket(path.bucket, patch).await.ok()
@@ -252,7 +252,7 @@ impl SiteStage<'_> {
     }
 
     /// Tries to share the bucket again between two sites that removed each other. Returns whether both accepted.
-    pub async fn share_again(&self, both: [usize; 2]) -> Checked<bool> {
+    pub(super) async fn share_again(&self, both: [usize; 2]) -> Checked<bool> {
         self.sites.introduce(&both).await?;
         for at in both {
             let patch = self.sites.list_of_sites(at, &both);
@@ -273,24 +273,24 @@ impl SiteStage<'_> {
         last_state(&self.sites.worlds[site])[0].finals.iter().all(|(_, record)| test(record))
     }
 
-    pub async fn strips(&self, site: usize) -> Checked {
+    pub(super) async fn strips(&self, site: usize) -> Checked {
         self.until("a site has stripped", || self.all_hold(site, |it| it.versions().is_empty()))
             .await
     }
 
     /// Waits until no replica of a site has the bytes of a value.
-    pub async fn frees(&self, site: usize) -> Checked {
+    pub(super) async fn frees(&self, site: usize) -> Checked {
         let is_freed = |record: &Record| !record.versions().is_empty() && !record.has_live_value();
         self.until("a site has freed the value", || self.all_hold(site, is_freed)).await
     }
 
-    pub async fn purges(&self, site: usize) -> Checked {
+    pub(super) async fn purges(&self, site: usize) -> Checked {
         self.until("a site has purged", || self.all_hold(site, Record::is_absent)).await
     }
 
     /// Releases the messages that `gate` holds. If the site had purged the key, checks that they bring no record back,
     /// not even a tombstone.
-    pub async fn nothing_returns(&self, site: usize, gate: Gate) -> Checked {
+    pub(super) async fn nothing_returns(&self, site: usize, gate: Gate) -> Checked {
         let (was_purged, begun) = (self.all_hold(site, Record::is_absent), Instant::now());
         drop(gate);
         while was_purged && begun.elapsed() < ROUND_TIME {
@@ -306,13 +306,13 @@ impl SiteStage<'_> {
     }
 
     /// Checks P20, and that each remaining site shows exactly these values.
-    pub async fn ends_with(&self, expected: &[ValueId]) -> Checked {
+    pub(super) async fn ends_with(&self, expected: &[ValueId]) -> Checked {
         p20::check(self.sites, AT_LAST).await?;
         self.shows(expected).await
     }
 
     /// Checks that each remaining site shows exactly these values now.
-    pub async fn shows(&self, expected: &[ValueId]) -> Checked {
+    pub(super) async fn shows(&self, expected: &[ValueId]) -> Checked {
         for site in self.sites.members() {
             let shown: Vec<ValueId> = match self.get(site).await?.shown {
                 Shown::Nothing { .. } => Vec::new(),

@@ -47,7 +47,7 @@ pub(super) struct Visits<'a> {
 }
 
 impl<'a> Visits<'a> {
-    pub fn new(sites: &'a Deployment) -> Self {
+    pub(super) fn new(sites: &'a Deployment) -> Self {
         Self {
             sites,
             site_of: RefCell::default(),
@@ -57,12 +57,12 @@ impl<'a> Visits<'a> {
     }
 
     /// The numbers of the requests that have written at `quorum` so far.
-    pub fn quorum_writes(&self) -> BTreeSet<usize> {
+    pub(super) fn quorum_writes(&self) -> BTreeSet<usize> {
         self.writes.borrow().iter().map(|write| write.number).collect()
     }
 
     /// Notes that a site was rolled back just now. Of its earlier writes, only those in `pulled` must survive.
-    pub fn doubt(&self, site: usize, pulled: BTreeSet<usize>) {
+    pub(super) fn doubt(&self, site: usize, pulled: BTreeSet<usize>) {
         self.doubt.replace(Some(Doubt { site, until: self.sites.history.next_number(), pulled }));
     }
 
@@ -74,7 +74,7 @@ impl<'a> Visits<'a> {
     }
 
     /// Runs a step that a client takes at a site.
-    pub async fn record(&self, client: usize, site: usize, step: impl Future<Output = ()>) {
+    pub(super) async fn record(&self, client: usize, site: usize, step: impl Future<Output = ()>) {
         let first = self.sites.history.next_number();
         step.await;
         for (number, attempt) in self.sites.history.attempts_of(client, first) {
@@ -95,7 +95,7 @@ impl<'a> Visits<'a> {
     }
 
     /// Checks once a second that each site has all writes older than its reported `behind_seconds`.
-    pub async fn watch_lag(&self, time: Duration) -> Checked {
+    pub(super) async fn watch_lag(&self, time: Duration) -> Checked {
         for _ in 0..time.as_secs() {
             sleep(Duration::from_secs(1)).await;
             self.sites.members().into_iter().try_for_each(|site| self.check_lag(site))?;
@@ -156,7 +156,7 @@ impl<'a> Visits<'a> {
     }
 
     /// Checks a remaining site's final records against the requests at all sites.
-    pub fn check(&self, site: usize) -> Vec<Violation> {
+    pub(super) fn check(&self, site: usize) -> Vec<Violation> {
         let (mut evidence, site_of) = (self.evidence(site), self.site_of.borrow());
         let mut violations = properties::check_across_sites(&evidence);
         // Until it has rejoined, a restored site shows its clients older data.

@@ -23,7 +23,7 @@ pub(crate) struct HeldToken {
 
 impl Client<'_> {
     /// Sends edits of one key at the same time. Returns the responses of those that were acknowledged.
-    pub async fn edit_at_once(&mut self, key: &str, edits: &[Value]) -> Vec<Response> {
+    pub(crate) async fn edit_at_once(&mut self, key: &str, edits: &[Value]) -> Vec<Response> {
         let mut writes = Vec::new();
         for edit in edits {
             // Each edit pauses, to keep to the planned rate.
@@ -39,7 +39,7 @@ impl Client<'_> {
     }
 
     /// Sends a PUT, a DELETE or an edit with a token as its condition. Returns the response if it was acknowledged.
-    pub async fn write_if(
+    pub(crate) async fn write_if(
         &mut self,
         key: &str,
         (method, body): (Method, Option<Value>),

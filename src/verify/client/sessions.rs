@@ -20,7 +20,7 @@ pub(super) struct OpenSession {
 
 impl Client<'_> {
     /// Reads a key at `one` in its session.
-    pub async fn get_in_session(&mut self, key: &str) {
+    pub(crate) async fn get_in_session(&mut self, key: &str) {
         let session = self.take_session(key);
         let target = format!("{}?consistency=one", self.run.path("kv", self.workload, key));
         let request = Request::get(target).header(HEADER, &session.token);
@@ -30,7 +30,7 @@ impl Client<'_> {
     }
 
     /// Writes a new value in the key's session. Half of the writes of an ordinary bucket use `one`.
-    pub async fn put_in_session(&mut self, key: &str) {
+    pub(crate) async fn put_in_session(&mut self, key: &str) {
         let (session, value) = (self.take_session(key), self.unique());
         let at_one = !self.workload.is_exact() && self.random.random_bool(0.5);
         let level = if at_one { "?consistency=one" } else { "" };
@@ -43,7 +43,7 @@ impl Client<'_> {
     }
 
     /// Reads a key with `max_staleness`.
-    pub async fn get_within(&mut self, key: &str, bound_ms: u64) {
+    pub(crate) async fn get_within(&mut self, key: &str, bound_ms: u64) {
         let path = self.run.path("kv", self.workload, key);
         let request = Request::get(format!("{path}?max_staleness={bound_ms}ms"));
         self.read_anywhere(key, &request, Guarantee::MaxStalenessMs(bound_ms)).await;

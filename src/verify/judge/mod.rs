@@ -231,7 +231,7 @@ impl<'a> Evidence<'a> {
     }
 
     /// Creates a finding in this workload. If `key` is given, other keys are removed from the operations.
-    pub fn finding(
+    pub(crate) fn finding(
         &self,
         anomaly: Anomaly,
         key: Option<&str>,
@@ -264,17 +264,17 @@ impl<'a> Evidence<'a> {
 }
 
 impl KeyUse<'_> {
-    pub fn is_acknowledged(&self) -> bool {
+    pub(crate) fn is_acknowledged(&self) -> bool {
         self.operation.kind == Kind::Write && self.operation.outcome == Outcome::Ok
     }
 
     /// Whether it is a write that names this value as replaced.
-    pub fn replaces(&self, value: &String) -> bool {
+    pub(crate) fn replaces(&self, value: &String) -> bool {
         self.operation.items.iter().any(|item| item.replaces.contains(value))
     }
 
     /// Whether this operation ended before `other` began.
-    pub const fn precedes(&self, other: &Self) -> bool {
+    pub(crate) const fn precedes(&self, other: &Self) -> bool {
         self.operation.ended_us < other.operation.begun_us
     }
 }

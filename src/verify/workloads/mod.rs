@@ -52,7 +52,7 @@ pub(crate) enum BucketKind {
 }
 
 impl BucketKind {
-    pub const fn has_indexes(self) -> bool {
+    pub(crate) const fn has_indexes(self) -> bool {
         matches!(self, Self::Indexed | Self::Unique)
     }
 }
@@ -68,31 +68,31 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    pub fn is_exact(&self) -> bool {
+    pub(crate) fn is_exact(&self) -> bool {
         matches!(self.bucket, BucketKind::Exact | BucketKind::Unique)
     }
 
-    pub fn has_sessions(&self) -> bool {
+    pub(crate) fn has_sessions(&self) -> bool {
         [sessions::ORDINARY.name, sessions::EXACT.name].contains(&self.name)
     }
 
     /// The minimum number of its clients. `counters` has many, because concurrent edits of a key never conflict.
-    pub fn fewest_clients(&self) -> usize {
+    pub(crate) fn fewest_clients(&self) -> usize {
         if self.name == counters::WORKLOAD.name { 16 } else { 3 }
     }
 
     /// Whether a key may have the same value again later. Removing an edit can restore an earlier document.
-    pub fn repeats_values(&self) -> bool {
+    pub(crate) fn repeats_values(&self) -> bool {
         self.name == conditions::WORKLOAD.name
     }
 
     /// Whether its writes record the values that they replace.
-    pub fn records_replaced(&self) -> bool {
+    pub(crate) fn records_replaced(&self) -> bool {
         self.name == shared_keys::WORKLOAD.name
     }
 
     /// An operation that has just begun.
-    pub fn operation(&self, kind: Kind, now_us: u64) -> Operation {
+    pub(crate) fn operation(&self, kind: Kind, now_us: u64) -> Operation {
         Operation {
             workload: self.name.into(),
             kind,

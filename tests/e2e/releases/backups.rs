@@ -13,14 +13,14 @@ use crate::cluster::Cluster;
 use crate::process::command;
 
 /// An empty cluster, and the commands that read a fixture's folder `backup`. Both run at the fixture's date.
-pub struct Restorer {
+pub(super) struct Restorer {
     pub fixture: Fixture,
     pub cluster: Cluster,
     clock: [(&'static str, PathBuf); 2],
 }
 
 impl Restorer {
-    pub async fn start(release: &str) -> Self {
+    pub(super) async fn start(release: &str) -> Self {
         let fixture = Fixture::named(release);
         let mut cluster = Cluster::planned(1, "");
         let clock = fixture.clock(&cluster);
@@ -29,7 +29,7 @@ impl Restorer {
     }
 
     /// Runs `starling backup ACTION TARGET ARGUMENTS --json`, which has to succeed.
-    pub fn backup(&self, action: &str, arguments: &[&str]) -> Value {
+    pub(super) fn backup(&self, action: &str, arguments: &[&str]) -> Value {
         let mut command = command(&["backup", action]);
         command.arg(self.fixture.folder.join("backup")).args(arguments).arg("--json");
         command.envs(self.clock.clone()).env("XDG_CACHE_HOME", self.cluster.folder());

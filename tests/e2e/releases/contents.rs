@@ -7,12 +7,12 @@ use serde_json::json;
 use crate::cluster::Cluster;
 use crate::http::{Answer, Request};
 
-pub async fn get(cluster: &Cluster, path: &str) -> Answer {
+pub(super) async fn get(cluster: &Cluster, path: &str) -> Answer {
     cluster.ask(0, Request::get(format!("/v1/{path}"))).await
 }
 
 /// Checks what `write_values` of the fixture's script has written.
-pub async fn assert_values(cluster: &Cluster, bucket: &str) {
+pub(super) async fn assert_values(cluster: &Cluster, bucket: &str) {
     for number in 2..=10 {
         let answer = get(cluster, &format!("kv/{bucket}/{number}")).await.expect(200);
         assert_eq!(answer.text(), format!("value {number}"));
@@ -25,21 +25,21 @@ pub async fn assert_values(cluster: &Cluster, bucket: &str) {
     assert!(expiring.header("Starling-Expires").is_some(), "{expiring:?}");
 }
 
-pub async fn assert_siblings_and_properties(cluster: &Cluster) {
+pub(super) async fn assert_siblings_and_properties(cluster: &Cluster) {
     assert_eq!(get(cluster, "kv/pairs/a/siblings").await.expect(300).values(), [b"one", b"two"]);
     assert_eq!(get(cluster, "kv/latest/a/siblings").await.expect(200).text(), "two");
     let latest = get(cluster, "buckets/latest").await.expect(200).json();
     assert_eq!((&latest["resolve"], &latest["group_by"]), (&json!("lww"), &json!("/")));
 }
 
-pub async fn found(cluster: &Cluster, query: &str) -> Vec<String> {
+pub(super) async fn found(cluster: &Cluster, query: &str) -> Vec<String> {
     let page = get(cluster, &format!("index/{query}")).await.expect(200).json();
     let keys = page["keys"].as_array().expect("keys").iter();
     keys.map(|entry| entry["key"].as_str().expect("a key").to_owned()).collect()
 }
 
 /// Checks what `write_level_3` of the fixture's script has written.
-pub async fn assert_documents_and_indexes(cluster: &Cluster) {
+pub(super) async fn assert_documents_and_indexes(cluster: &Cluster) {
     for bucket in ["documents", "indexed", "unique"] {
         assert_eq!(
             found(cluster, &format!("{bucket}/by-number")).await,
@@ -63,20 +63,20 @@ pub async fn assert_documents_and_indexes(cluster: &Cluster) {
 }
 
 /// Checks that a key of the bucket `large` has `LARGE_TEXT` of the fixture's script.
-pub async fn assert_large_text(cluster: &Cluster, key: &str) {
+pub(super) async fn assert_large_text(cluster: &Cluster, key: &str) {
     let large = get(cluster, &format!("kv/large/{key}?consistency=all")).await.expect(200);
     assert!(large.text() == "large ".repeat(11_000), "{key} differs");
 }
 
 /// Checks that a key has `ORIGINAL_DATE` of the fixture's script.
-pub async fn assert_original_date(cluster: &Cluster, bucket: &str, key: &str) {
+pub(super) async fn assert_original_date(cluster: &Cluster, bucket: &str, key: &str) {
     let page = get(cluster, &format!("keys/{bucket}?prefix={key}&values=true")).await;
     let page = page.expect(200).json();
     assert_eq!(page["keys"][0]["written"], "2020-02-03T04:05:06.789Z", "{bucket}: {page}");
 }
 
 /// Checks what `write_purge` and `write_level_4` of the fixture's script have written.
-pub async fn assert_level_4(cluster: &Cluster) {
+pub(super) async fn assert_level_4(cluster: &Cluster) {
     assert_large_text(cluster, "text").await;
     let powers = successors(Some(1_u64), |power| Some(power * 48_271 % 0x7fff_ffff));
     let noise: Vec<u8> = powers.take(65_536).map(|power| power as u8).collect();
@@ -103,7 +103,7 @@ pub async fn assert_level_4(cluster: &Cluster) {
 }
 
 /// Checks what `write_freed_value` and `write_level_5` of the fixture's script have written.
-pub async fn assert_level_5(cluster: &Cluster) {
+pub(super) async fn assert_level_5(cluster: &Cluster) {
     get(cluster, "kv/cache/freed").await.expect(404);
     // The yielding write has the later date.
     assert_eq!(get(cluster, "kv/ranked/yielded").await.expect(200).text(), "client");

@@ -5,6 +5,7 @@ mod contents;
 mod directories;
 mod histories;
 mod interrupted;
+mod old_peers;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,9 +17,9 @@ use crate::cluster::Cluster;
 use crate::ports::Port;
 
 /// See `tests/fixtures/README.md`.
-pub const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
+pub(crate) const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
 
-pub fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
     for entry in fs::read_dir(from).expect("it is there") {
         let entry = entry.expect("readable");

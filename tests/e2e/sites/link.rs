@@ -19,14 +19,14 @@ enum LinkState {
 }
 
 #[derive(Default)]
-pub struct Link {
+pub(super) struct Link {
     state: watch::Sender<LinkState>,
     proxies: JoinSet<()>,
 }
 
 impl Link {
     /// Returns the address of a new proxy for each node.
-    pub async fn to(&mut self, site: &Cluster) -> Vec<SocketAddr> {
+    pub(super) async fn to(&mut self, site: &Cluster) -> Vec<SocketAddr> {
         let mut addresses = Vec::new();
         for node in site.http_all() {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
@@ -42,16 +42,16 @@ impl Link {
     }
 
     /// Closes all connections, and each new one.
-    pub fn cut(&self) {
+    pub(super) fn cut(&self) {
         self.state.send_replace(LinkState::Cut);
     }
 
     /// Delays all bytes, and keeps the connections open.
-    pub fn stall(&self) {
+    pub(super) fn stall(&self) {
         self.state.send_replace(LinkState::Stalled);
     }
 
-    pub fn restore(&self) {
+    pub(super) fn restore(&self) {
         self.state.send_replace(LinkState::Open);
     }
 }

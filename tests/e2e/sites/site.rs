@@ -13,14 +13,14 @@ use crate::http::Request;
 use crate::process::eventually;
 use crate::site_commands::SiteShell;
 
-pub const DAY_MS: u64 = 24 * 3_600_000;
+pub(super) const DAY_MS: u64 = 24 * 3_600_000;
 
-pub const ONE_REPLICA: &str = "replication_factor = 1\n";
+pub(super) const ONE_REPLICA: &str = "replication_factor = 1\n";
 
 /// Settings with which a deletion is purged once the clocks have moved a few days forward.
-pub const SHORT_GRACE: &str = "gc_grace = \"2s\"\nallow_short_gc_grace = true\n";
+pub(super) const SHORT_GRACE: &str = "gc_grace = \"2s\"\nallow_short_gc_grace = true\n";
 
-pub struct Site {
+pub(super) struct Site {
     pub name: &'static str,
     pub cluster: Cluster,
     shell: SiteShell,
@@ -36,7 +36,7 @@ impl Deref for Site {
 }
 
 impl Site {
-    pub async fn start(name: &'static str, nodes: usize, settings: &str) -> Self {
+    pub(super) async fn start(name: &'static str, nodes: usize, settings: &str) -> Self {
         let cluster = Cluster::planned(nodes, "");
         let settings =
             format!("{settings}clock_shift_file = {:?}\n", cluster.folder().join("clock"));
@@ -47,11 +47,11 @@ impl Site {
     }
 
     /// Starts fra and nyc with one node each, and adds each to the other.
-    pub async fn pair(settings: &str) -> [Self; 2] {
+    pub(super) async fn pair(settings: &str) -> [Self; 2] {
         Self::connected(Self::start("fra", 1, settings), Self::start("nyc", 1, settings)).await
     }
 
-    pub async fn connected(
+    pub(super) async fn connected(
         one: impl Future<Output = Self>,
         other: impl Future<Output = Self>,
     ) -> [Self; 2] {
@@ -61,12 +61,12 @@ impl Site {
         [one, other]
     }
 
-    pub async fn add(&self, other: &Self) {
+    pub(super) async fn add(&self, other: &Self) {
         self.add_at(other.name, &other.cluster.http_all()).await;
     }
 
     /// Makes this site pull from the other one through a new link.
-    pub async fn link_to(&self, other: &Self) -> Link {
+    pub(super) async fn link_to(&self, other: &Self) -> Link {
         let mut link = Link::default();
         self.add_at(other.name, &link.to(&other.cluster).await).await;
         link
@@ -78,27 +78,27 @@ impl Site {
     }
 
     /// Shares a bucket, first here and last at the new site, and waits for both copies.
-    pub async fn share(&self, bucket: &str, new: &Self) {
+    pub(super) async fn share(&self, bucket: &str, new: &Self) {
         self.ok(&format!("bucket set {bucket} --sites {}", new.name)).await;
         new.ok(&format!("bucket set {bucket} --sites {}", self.name)).await;
         self.exchange(new).await;
     }
 
     /// Waits until each of the two sites has the other's writes.
-    pub async fn exchange(&self, other: &Self) {
+    pub(super) async fn exchange(&self, other: &Self) {
         tokio::join!(self.wait_for(other), other.wait_for(self));
     }
 
-    pub async fn wait_for(&self, other: &Self) {
+    pub(super) async fn wait_for(&self, other: &Self) {
         self.ok(&format!("site wait {} --timeout 55s", other.name)).await;
     }
 
-    pub async fn json(&self, target: &str) -> Value {
+    pub(super) async fn json(&self, target: &str) -> Value {
         ask_site(&self.cluster, Request::get(target)).await.expect(200).json()
     }
 
     /// Waits until this site's pull of `carts` from the other one passes a test.
-    pub async fn wait_pull(&self, other: &Self, test: impl Fn(&Value) -> bool) {
+    pub(super) async fn wait_pull(&self, other: &Self, test: impl Fn(&Value) -> bool) {
         let holds = || async {
             test(&self.json("/v1/sites").await["sites"][other.name]["buckets"]["carts"])
         };
@@ -106,14 +106,14 @@ impl Site {
     }
 
     /// Writes the keys `PREFIX-0` and so on.
-    pub async fn fill(&self, prefix: &str, count: usize) {
+    pub(super) async fn fill(&self, prefix: &str, count: usize) {
         for number in 0..count {
             put(&self.cluster, &format!("{prefix}-{number}"), "v").await;
         }
     }
 
     /// The sorted keys that begin with `prefix`.
-    pub async fn keys(&self, prefix: &str) -> Vec<String> {
+    pub(super) async fn keys(&self, prefix: &str) -> Vec<String> {
         let list = self.json(&format!("/v1/keys/carts?limit=1000&prefix={prefix}")).await;
         let listed = list["keys"].as_array().expect("keys").iter();
         let mut keys: Vec<String> =
@@ -123,7 +123,7 @@ impl Site {
     }
 
     /// Each key with its only value, as in `a=1 b=2`.
-    pub async fn contents(&self) -> String {
+    pub(super) async fn contents(&self) -> String {
         let mut pairs = Vec::new();
         for key in self.keys("").await {
             pairs.push(format!("{key}={}", get(&self.cluster, &key).await.expect(200).text()));
@@ -132,7 +132,7 @@ impl Site {
     }
 
     /// Waits until a site of one node has purged this many keys since its start.
-    pub async fn wait_purged(&self, keys: u32) {
+    pub(super) async fn wait_purged(&self, keys: u32) {
         let is_purged = || async {
             self.cluster.metric(0, "starling_purged_keys_total").await >= f64::from(keys)
         };
@@ -140,24 +140,24 @@ impl Site {
     }
 
     /// Sets how far the clocks of all nodes are ahead. Only a stopped node counts the shift as elapsed time.
-    pub fn shift_clock(&self, ms: u64) {
+    pub(super) fn shift_clock(&self, ms: u64) {
         // A node that read a half-written file would see no shift.
         let draft = self.cluster.folder().join("clock.new");
         fs::write(&draft, ms.to_string()).expect("written");
         fs::rename(&draft, draft.with_extension("")).expect("renamed");
     }
 
-    pub async fn stop(&mut self, i: usize) {
+    pub(super) async fn stop(&mut self, i: usize) {
         assert!(self.cluster.sigterm(i).await.success());
     }
 
-    pub async fn resume(&mut self, i: usize) {
+    pub(super) async fn resume(&mut self, i: usize) {
         self.launch_with(i, "");
         self.cluster.wait_ready().await;
     }
 
     /// Starts a node whose disk counts as full, and still takes deletions.
-    pub async fn resume_full(&mut self, i: usize) {
+    pub(super) async fn resume_full(&mut self, i: usize) {
         let disk = rustix::fs::statvfs(self.cluster.folder()).expect("a file system");
         let least = disk.f_bavail * disk.f_frsize / 10 * 14;
         self.launch_with(i, &format!("storage.min_free_bytes = {least}\n"));
@@ -165,7 +165,7 @@ impl Site {
     }
 
     /// Waits until full disks make the site refuse values.
-    pub async fn wait_full(&self) {
+    pub(super) async fn wait_full(&self) {
         let is_refused = || async {
             self.cluster.ask(0, Request::put("/v1/kv/probe/k", "v")).await.status > 500
         };

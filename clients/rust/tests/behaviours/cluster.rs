@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const NODES: u16 = 3;
 
 /// Runs `scripts/cluster.sh`.
-pub struct Cluster {
+pub(crate) struct Cluster {
     folder: tempfile::TempDir,
     base_port: u16,
     _reserved: Vec<UdpSocket>,
@@ -33,12 +33,12 @@ impl Cluster {
         cluster
     }
 
-    pub fn urls(&self) -> String {
+    pub(crate) fn urls(&self) -> String {
         let ports = (0..NODES).map(|node| self.base_port + 10 * node);
         ports.map(|port| format!("http://127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
     }
 
-    pub fn run(&self, command: &[&str]) {
+    pub(crate) fn run(&self, command: &[&str]) {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/cluster.sh");
         let done = Command::new(script)
             .args(command)

@@ -6,11 +6,16 @@ use serde_json::Value;
 
 /// The values bound to a behaviour's placeholders, such as `"$once"`.
 #[derive(Debug, Default)]
-pub struct Names(BTreeMap<String, Value>);
+pub(crate) struct Names(BTreeMap<String, Value>);
 
 impl Names {
     /// Returns an error that says where the two values differ.
-    pub fn compare(&mut self, expected: &Value, actual: &Value, at: &str) -> Result<(), String> {
+    pub(crate) fn compare(
+        &mut self,
+        expected: &Value,
+        actual: &Value,
+        at: &str,
+    ) -> Result<(), String> {
         let differs = || Err(format!("{at} is {actual}, not {expected}"));
         match (expected, actual) {
             (Value::String(text), _) if text == "*" || text.starts_with('$') => {

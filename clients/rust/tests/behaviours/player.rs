@@ -19,7 +19,7 @@ use crate::servers::Script;
 use crate::views::{Held, duration, ttl, view_entry, view_error};
 
 /// All behaviours of a folder, with their names.
-pub fn behaviours(folder: &str) -> Vec<(String, Value)> {
+pub(crate) fn behaviours(folder: &str) -> Vec<(String, Value)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../behaviours").join(folder);
     let mut files: Vec<_> = fs::read_dir(root).unwrap().map(|file| file.unwrap().path()).collect();
     files.sort();
@@ -148,7 +148,7 @@ enum Given<V> {
     Other(Value),
 }
 
-pub struct Player<F: Held> {
+pub(crate) struct Player<F: Held> {
     pub client: Client,
     pub bucket: Bucket<F>,
     pub bucket_name: String,
@@ -162,7 +162,7 @@ pub struct Player<F: Held> {
 type Played<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + 'a>>;
 
 impl<F: Held> Player<F> {
-    pub fn new(
+    pub(crate) fn new(
         client: Client,
         (bucket, name): (Bucket<F>, &str),
         script: Arc<Script>,
@@ -172,7 +172,7 @@ impl<F: Held> Player<F> {
         Self { client, bucket, bucket_name: name.into(), script, cluster, seen, position }
     }
 
-    pub fn play<'a>(&'a self, steps: &'a Value, is_within: bool) -> Played<'a> {
+    pub(crate) fn play<'a>(&'a self, steps: &'a Value, is_within: bool) -> Played<'a> {
         Box::pin(async move {
             for step in steps.as_array().expect("a list of steps") {
                 let text = step.to_string().replace("{bucket}", &self.bucket_name);

@@ -26,7 +26,7 @@ fn all_examples_of_the_readme_are_compiled() {
 }
 
 /// Runs all examples, and checks what they find.
-pub async fn run(db: &Client) -> Result<(), Error> {
+pub(crate) async fn run(db: &Client) -> Result<(), Error> {
     calls(db).await?;
     edits(db).await?;
     jobs(db).await?;
@@ -246,7 +246,7 @@ async fn the_rest(db: &Client) -> Result<(), Error> {
 }
 
 /// Needs a file, and so is only compiled.
-pub fn secured() -> Result<Client, Error> {
+pub(crate) fn secured() -> Result<Client, Error> {
     let db = Client::builder("https://a:7070,https://b:7070")
         .ca_file("authority.pem")
         .token("starling_1_secret")

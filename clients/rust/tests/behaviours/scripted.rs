@@ -15,7 +15,7 @@ use crate::servers::{Script, serve};
 use crate::views::{Held, duration, greatest, ttl};
 
 /// Plays a behaviour with a client. Returns any mismatch as an error.
-pub async fn play(
+pub(crate) async fn play(
     behaviour: &Value,
     client: Builder,
     bucket_name: &str,

@@ -20,7 +20,7 @@ const SLOW: Duration = Duration::from_millis(50);
 
 /// The expected requests and their responses, shared by all servers.
 #[derive(Default)]
-pub struct Script {
+pub(crate) struct Script {
     pub names: Mutex<Names>,
     scene: Mutex<Scene>,
 }
@@ -33,12 +33,12 @@ struct Scene {
 }
 
 impl Script {
-    pub fn begin(&self, exchanges: Vec<Value>, is_ordered: bool) {
+    pub(crate) fn begin(&self, exchanges: Vec<Value>, is_ordered: bool) {
         *self.scene.lock().unwrap() = Scene { exchanges, is_ordered, mistakes: Vec::new() };
     }
 
     /// Fails if the requests differed from the script.
-    pub fn end(&self) -> Result<(), String> {
+    pub(crate) fn end(&self) -> Result<(), String> {
         let scene = std::mem::take(&mut *self.scene.lock().unwrap());
         if !scene.mistakes.is_empty() {
             return Err(scene.mistakes.join("\n"));
@@ -72,7 +72,11 @@ impl Script {
 }
 
 /// Serves a connection until the client or the script closes it.
-pub async fn serve(mut stream: impl Stream, node: usize, script: Arc<Script>) -> io::Result<()> {
+pub(crate) async fn serve(
+    mut stream: impl Stream,
+    node: usize,
+    script: Arc<Script>,
+) -> io::Result<()> {
     let mut buffer = Vec::new();
     while let Some(request) = read(&mut stream, &mut buffer).await? {
         let answer = script.answer(node, &request);

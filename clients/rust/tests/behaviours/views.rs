@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use starling_client::{Bucket, Bytes, Entry, Error, Format, Json, Text, Ttl};
 
 /// A value format that behaviours use.
-pub trait Held: Format<Value: Clone> {
+pub(crate) trait Held: Format<Value: Clone> {
     /// Converts a step's value. Returns `None` if it does not fit the Rust type.
     fn given(value: &Value) -> Option<Self::Value>;
 
@@ -66,7 +66,7 @@ impl Held for Bytes {
 }
 
 /// Merges two objects by taking the greater number of each field.
-pub fn greatest(mut one: Value, other: Value) -> Value {
+pub(crate) fn greatest(mut one: Value, other: Value) -> Value {
     for (field, number) in other.as_object().expect("an object") {
         if one[field].as_i64() < number.as_i64() {
             one[field] = number.clone();
@@ -75,7 +75,7 @@ pub fn greatest(mut one: Value, other: Value) -> Value {
     one
 }
 
-pub fn view_entry<F: Held>(bucket: &Bucket<F>, entry: &Entry<Option<F::Value>>) -> Value {
+pub(crate) fn view_entry<F: Held>(bucket: &Bucket<F>, entry: &Entry<Option<F::Value>>) -> Value {
     let value = entry.value.as_ref().map(F::view);
     let siblings = bucket.siblings(entry).expect("readable");
     let since = |date: &std::time::SystemTime| date.duration_since(UNIX_EPOCH).expect("later");
@@ -96,7 +96,7 @@ pub fn view_entry<F: Held>(bucket: &Bucket<F>, entry: &Entry<Option<F::Value>>) 
     })
 }
 
-pub fn view_error<F: Held>(bucket: &Bucket<F>, error: &Error) -> Value {
+pub(crate) fn view_error<F: Held>(bucket: &Bucket<F>, error: &Error) -> Value {
     let (name, more) = match error {
         Error::Conflict(_) => {
             ("Conflict", error.changed_keys().iter().map(ToString::to_string).collect())
@@ -126,12 +126,12 @@ pub fn view_error<F: Held>(bucket: &Bucket<F>, error: &Error) -> Value {
     })
 }
 
-pub fn duration(seconds: &Value) -> Option<Duration> {
+pub(crate) fn duration(seconds: &Value) -> Option<Duration> {
     seconds.as_f64().map(Duration::from_secs_f64)
 }
 
 /// Parses a `ttl` such as `30m`.
-pub fn ttl(text: &Value) -> Option<Ttl> {
+pub(crate) fn ttl(text: &Value) -> Option<Ttl> {
     let text = text.as_str()?;
     let (number, unit) = text.split_at(text.len() - 1);
     let seconds = match unit {

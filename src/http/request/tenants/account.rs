@@ -14,7 +14,7 @@ const CROWDED_FOR: Duration = Duration::from_secs(1);
 
 /// The amounts charged against `requests_per_second` and `bytes_per_second`.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct RequestCost {
+pub(crate) struct RequestCost {
     pub requests: u64,
     pub bytes: u64,
 }
@@ -32,7 +32,7 @@ pub(super) struct TenantAccount {
 }
 
 impl TenantAccount {
-    pub fn new(now: Instant) -> Self {
+    pub(super) fn new(now: Instant) -> Self {
         Self {
             limits: Limits::default(),
             balances: [f64::INFINITY; 2],
@@ -43,7 +43,7 @@ impl TenantAccount {
     }
 
     /// Lets each balance grow by its rate, up to one second's worth.
-    pub fn refill(&mut self, limits: Limits, now: Instant) {
+    pub(super) fn refill(&mut self, limits: Limits, now: Instant) {
         let seconds = now.saturating_duration_since(self.refilled).as_secs_f64();
         for (balance, limit) in self.balances.iter_mut().zip(RATES) {
             let grown = |rate: u64| (*balance + seconds * rate as f64).min(rate as f64);
@@ -52,14 +52,14 @@ impl TenantAccount {
         (self.limits, self.refilled) = (limits, now);
     }
 
-    pub fn charge(&mut self, cost: RequestCost) {
+    pub(super) fn charge(&mut self, cost: RequestCost) {
         self.balances[0] -= cost.requests as f64;
         self.balances[1] -= cost.bytes as f64;
     }
 
     /// The exhausted rate limit, and the time until it allows requests again. If both are exhausted, returns the one
     /// with the longer wait. `None` if neither is.
-    pub fn debt(&self) -> Option<(Limit, Duration)> {
+    pub(super) fn debt(&self) -> Option<(Limit, Duration)> {
         let spent = RATES.into_iter().zip(self.balances).filter(|(_, balance)| *balance <= 0.0);
         let time = |(limit, balance): (Limit, f64)| {
             Some((limit, Duration::from_secs_f64(balance.abs() / self.limits.get(limit)? as f64)))
@@ -68,7 +68,7 @@ impl TenantAccount {
     }
 
     /// Like [`Self::debt`], but a request is not refused for a debt of up to `own_bytes`.
-    pub fn debt_beyond(&self, own_bytes: u64) -> Option<(Limit, Duration)> {
+    pub(super) fn debt_beyond(&self, own_bytes: u64) -> Option<(Limit, Duration)> {
         let (limit, wait) = self.debt()?;
         if self.balances[1] + own_bytes as f64 <= 0.0 {
             return Some((limit, wait));
@@ -77,18 +77,18 @@ impl TenantAccount {
     }
 
     /// Checks `requests_at_once` for one more request. If all places are taken, slow transfers have to give way.
-    pub fn refuse_place(&mut self, now: Instant) -> Option<(Limit, Duration)> {
+    pub(super) fn refuse_place(&mut self, now: Instant) -> Option<(Limit, Duration)> {
         self.limits.get(Limit::RequestsAtOnce).filter(|most| self.open_requests >= *most)?;
         self.crowded_at = Some(now);
         Some((Limit::RequestsAtOnce, Duration::ZERO))
     }
 
-    pub fn is_crowded(&self, now: Instant) -> bool {
+    pub(super) fn is_crowded(&self, now: Instant) -> bool {
         self.crowded_at.is_some_and(|at| now < at + CROWDED_FOR)
     }
 
     /// Whether the account equals a new one, so that it can be removed.
-    pub fn is_idle(&mut self, now: Instant) -> bool {
+    pub(super) fn is_idle(&mut self, now: Instant) -> bool {
         self.refill(self.limits, now);
         let is_full =
             |(limit, balance)| self.limits.get(limit).is_none_or(|rate| balance >= rate as f64);

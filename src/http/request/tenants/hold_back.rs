@@ -19,7 +19,7 @@ pub(super) struct HoldBack {
 
 impl HoldBack {
     /// Schedules the next rejection, and returns its time.
-    pub fn next_release(&mut self, now: Instant) -> Instant {
+    pub(super) fn next_release(&mut self, now: Instant) -> Instant {
         let spaced = self.last.map(|last| last + SPACING).filter(|it| *it <= now + LONGEST);
         *self.last.insert(spaced.unwrap_or(now).max(now + SHORTEST))
     }

@@ -13,10 +13,10 @@ use http::Method;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-pub use self::account::RequestCost;
+pub(crate) use self::account::RequestCost;
 use self::account::TenantAccount;
 use self::hold_back::HoldBack;
-pub use self::transfer::TransferMeter;
+pub(crate) use self::transfer::TransferMeter;
 use crate::message::answer::Answer;
 use crate::message::error::{Code, Failure};
 use crate::request::access::bucket_of;
@@ -69,7 +69,7 @@ impl TenantAccounts {
 
 /// One of a tenant's `requests_at_once` slots. Dropping it frees the slot.
 #[derive(Debug)]
-pub struct TenantPlace {
+pub(crate) struct TenantPlace {
     accounts: Arc<Mutex<TenantAccounts>>,
     tenant: Tenant,
 }
@@ -84,7 +84,7 @@ impl Drop for TenantPlace {
 
 /// A request's state in the limiter: its `requests_at_once` slots, and any delay after a rejection.
 #[derive(Debug, Default)]
-pub struct Metered {
+pub(crate) struct Metered {
     places: Vec<TenantPlace>,
     /// When the response may be sent. Set if a limit rejected the request or one of its operations.
     held_until: Option<Instant>,
@@ -95,13 +95,13 @@ pub struct Metered {
 
 impl Metered {
     /// Whether any limit concerns the request.
-    pub fn is_limited(&self) -> bool {
+    pub(crate) fn is_limited(&self) -> bool {
         self.held_until.is_some() || !self.places.is_empty()
     }
 
     /// Hands the request's concurrency slots to the response body, which frees them once it is sent. Then delays the
     /// response if a limit rejected the request. `timeout` limits a large download while others need its slots.
-    pub async fn finish(self, answer: &mut Answer, timeout: Duration) {
+    pub(crate) async fn finish(self, answer: &mut Answer, timeout: Duration) {
         if answer.body().len() > SMALL_BYTES as u64
             && let Some(meter) = TransferMeter::new(&self, timeout)
         {
@@ -123,7 +123,7 @@ impl Call<'_> {
 
 /// The accounts of all tenants on this node.
 #[derive(Clone)]
-pub struct Limiter {
+pub(crate) struct Limiter {
     service: Arc<dyn Service>,
     observer: Arc<dyn Observer>,
     accounts: Arc<Mutex<TenantAccounts>>,
@@ -131,7 +131,7 @@ pub struct Limiter {
 }
 
 impl Limiter {
-    pub fn new(service: &Arc<dyn Service>, observer: &Arc<dyn Observer>) -> Self {
+    pub(crate) fn new(service: &Arc<dyn Service>, observer: &Arc<dyn Observer>) -> Self {
         Self {
             service: Arc::clone(service),
             observer: Arc::clone(observer),
@@ -164,7 +164,7 @@ impl Limiter {
     ///
     /// The bytes of `cost` are values in a batch. Only the bucket pays them, because the token has paid for the whole
     /// body. A debt of the token of up to `own_bytes` is ignored.
-    pub fn admit(
+    pub(crate) fn admit(
         &self,
         call: &Call<'_>,
         bucket: Option<&Bucket>,
@@ -212,7 +212,7 @@ impl Limiter {
     }
 
     /// Refuses a PUT or an edit while its bucket is over its quota. Allows the write if the bucket's size is unknown.
-    pub fn check_quota(&self, bucket: &Bucket) -> Result<(), Failure> {
+    pub(crate) fn check_quota(&self, bucket: &Bucket) -> Result<(), Failure> {
         let Some(used) = self.service.used_bytes(bucket) else { return Ok(()) };
         let limits = self.service.limits_of(bucket);
         match limits.get(Limit::StoredBytes).is_some_and(|quota| used > quota) {
@@ -222,7 +222,7 @@ impl Limiter {
     }
 
     /// Rejects an overlong content type or encoding, if a `bytes_per_second` or `stored_bytes` limit applies.
-    pub fn check_type(
+    pub(crate) fn check_type(
         &self,
         call: &Call<'_>,
         bucket: &Bucket,
@@ -244,26 +244,26 @@ impl Limiter {
 
     /// Caps the requested page size at `requests_per_second`. Each key costs one request, so a larger page could delay
     /// the next page beyond the client's timeout.
-    pub fn page_keys(&self, call: &Call<'_>, bucket: &Bucket, asked: usize) -> usize {
+    pub(crate) fn page_keys(&self, call: &Call<'_>, bucket: &Bucket, asked: usize) -> usize {
         let rate = self.lowest(call, bucket, Limit::RequestsPerSecond);
         rate.map_or(asked, |rate| rate.min(asked as u64) as usize)
     }
 
     /// The lower of the limits of the request's token and of the bucket.
-    pub fn lowest(&self, call: &Call<'_>, bucket: &Bucket, limit: Limit) -> Option<u64> {
+    pub(crate) fn lowest(&self, call: &Call<'_>, bucket: &Bucket, limit: Limit) -> Option<u64> {
         let tenants = self.tenants(call.caller.as_ref(), Some(bucket));
         tenants.iter().filter_map(|(_, limits)| limits.get(limit)).min()
     }
 
     /// Charges a cost that was not known when the request was admitted.
-    pub fn charge(&self, caller: Option<&Caller>, bucket: &Bucket, cost: RequestCost) {
+    pub(crate) fn charge(&self, caller: Option<&Caller>, bucket: &Bucket, cost: RequestCost) {
         for (tenant, limits) in self.tenants(caller, Some(bucket)) {
             self.accounts.lock().of(&tenant, limits).charge(cost);
         }
     }
 
     /// The time until a stream may read its next page; `None` if it may now.
-    pub fn delay(&self, caller: Option<&Caller>, bucket: &Bucket) -> Option<Duration> {
+    pub(crate) fn delay(&self, caller: Option<&Caller>, bucket: &Bucket) -> Option<Duration> {
         let debt = |(tenant, limits)| Some(self.accounts.lock().of(&tenant, limits).debt()?.1);
         self.tenants(caller, Some(bucket)).into_iter().filter_map(debt).max()
     }

@@ -14,7 +14,7 @@ const SHORTEST: Duration = Duration::from_secs(1);
 
 /// Connects a transfer to the accounts in which its request has places. It holds no place itself.
 #[derive(Clone, Debug)]
-pub struct TransferMeter {
+pub(crate) struct TransferMeter {
     accounts: Arc<Mutex<TenantAccounts>>,
     tenants: Vec<Tenant>,
     until: Instant,
@@ -22,7 +22,7 @@ pub struct TransferMeter {
 
 impl TransferMeter {
     /// The meter of a transfer that begins now; `None` if no limit concerns the request.
-    pub fn new(metered: &Metered, timeout: Duration) -> Option<Self> {
+    pub(crate) fn new(metered: &Metered, timeout: Duration) -> Option<Self> {
         Some(Self {
             accounts: Arc::clone(&metered.places.first()?.accounts),
             tenants: metered.places.iter().map(|place| place.tenant.clone()).collect(),
@@ -31,7 +31,7 @@ impl TransferMeter {
     }
 
     /// Charges bytes that were received.
-    pub fn charge(&self, bytes: usize) {
+    pub(crate) fn charge(&self, bytes: usize) {
         let (mut accounts, now) = (self.accounts.lock(), Instant::now());
         for tenant in &self.tenants {
             if let Some(account) = accounts.0.get_mut(tenant) {
@@ -42,7 +42,7 @@ impl TransferMeter {
     }
 
     /// Returns the time at which to call this again. A time in the past means that the transfer must be aborted.
-    pub fn look_at(&self) -> Instant {
+    pub(crate) fn look_at(&self) -> Instant {
         next_look(self.until, || {
             let (accounts, now) = (self.accounts.lock(), Instant::now());
             let mut own = self.tenants.iter().filter_map(|tenant| accounts.0.get(tenant));

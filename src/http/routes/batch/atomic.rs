@@ -24,7 +24,7 @@ use starling_protocol::exact::ReceiptAccount;
 /// # Errors
 /// If one operation fails, the whole batch fails with that operation's error. `precondition-failed`, `wrong-type` and
 /// `not-unique` come with the result of each operation. Also `not-exact`, and the errors of a write.
-pub async fn run(
+pub(super) async fn run(
     app: &App,
     call: &Call<'_>,
     requested: &Requested<'_>,

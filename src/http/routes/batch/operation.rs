@@ -29,7 +29,7 @@ const TEXT_TYPE: &str = "text/plain; charset=utf-8";
 const MAX_TYPE_BYTES: usize = 48 << 10;
 
 /// The parsed parameters of a batch.
-pub struct Requested<'a> {
+pub(super) struct Requested<'a> {
     app: &'a App,
     /// The options for reads and for writes; `None` if the batch has no such operation.
     terms: [Option<RequestOptions>; 2],
@@ -39,7 +39,7 @@ pub struct Requested<'a> {
 }
 
 /// An operation that has ended.
-pub struct EndedOperation<'a> {
+pub(super) struct EndedOperation<'a> {
     pub operation: &'a Operation<'a>,
     /// The operation's preconditions.
     pub expected: Both<'a>,
@@ -53,14 +53,14 @@ pub(super) enum Wanted {
 }
 
 #[expect(clippy::large_enum_variant, reason = "a box would cost each read an allocation")]
-pub enum OperationOutcome {
+pub(super) enum OperationOutcome {
     Read(GetAnswer),
     Wrote(WriteAnswer),
 }
 
 impl EndedOperation<'_> {
     /// The session token in its result.
-    pub fn session(&self) -> Option<&str> {
+    pub(super) fn session(&self) -> Option<&str> {
         match self.outcome.as_ref().ok()? {
             OperationOutcome::Read(read) => read.freshness.session.as_deref(),
             OperationOutcome::Wrote(wrote) => wrote.session.as_deref(),
@@ -90,7 +90,7 @@ impl<'a> Requested<'a> {
     ///
     /// # Errors
     /// `invalid-parameter`.
-    pub fn of(
+    pub(super) fn of(
         app: &'a App,
         call: &'a Call<'a>,
         asked: &RawParameters<'_>,
@@ -132,7 +132,7 @@ impl<'a> Requested<'a> {
 
     /// Runs operations together. They must be all reads or all writes, on distinct keys. `session` is given only with a
     /// single operation, and replaces that operation's session token.
-    pub async fn perform<'o>(
+    pub(super) async fn perform<'o>(
         &self,
         operations: Vec<&'o Operation<'o>>,
         session: Option<&str>,

@@ -30,7 +30,7 @@ const RESULT_BYTES: usize = 512;
 #[derive(Clone, Copy, Debug)]
 pub struct Trouble(pub Code);
 
-pub struct Results<'a> {
+pub(super) struct Results<'a> {
     app: &'a App,
     call: &'a Call<'a>,
     json: LateJson,
@@ -48,7 +48,12 @@ pub struct Results<'a> {
 
 impl<'a> Results<'a> {
     /// Starts an empty list for `count` results.
-    pub fn new(app: &'a App, call: &'a Call<'_>, count: usize, share: Option<Share>) -> Self {
+    pub(super) fn new(
+        app: &'a App,
+        call: &'a Call<'_>,
+        count: usize,
+        share: Option<Share>,
+    ) -> Self {
         let json = LateJson::default();
         Self {
             app,
@@ -64,7 +69,7 @@ impl<'a> Results<'a> {
     }
 
     /// Adds the result of the next operation.
-    pub fn add(&mut self, ended: EndedOperation<'_>) {
+    pub(super) fn add(&mut self, ended: EndedOperation<'_>) {
         if self.json.len() > 0 {
             self.json.put_text(",");
         }
@@ -192,7 +197,7 @@ impl<'a> Results<'a> {
     /// # Errors
     /// `not-ready` if every operation failed with that error. The whole request fails so that proxies, which see only
     /// the HTTP status, try another node.
-    pub fn into_answer(mut self) -> Result<Answer, Failure> {
+    pub(super) fn into_answer(mut self) -> Result<Answer, Failure> {
         if self.unready.len() == self.count
             && let Some(failure) = self.unready.pop()
         {

@@ -25,10 +25,10 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// Extends a response's stall timeout, `body_timeout`, by this duration.
 #[derive(Clone, Copy, Debug)]
-pub struct LongPauses(pub Duration);
+pub(crate) struct LongPauses(pub Duration);
 
 /// Where the pages of a stream come from.
-pub struct EventSource {
+pub(super) struct EventSource {
     pub follower: Box<dyn Follower>,
     pub watcher: Watcher,
     pub meter: PageMeter,
@@ -47,7 +47,12 @@ struct EventStream {
 }
 
 /// The response that begins with this page.
-pub fn stream(app: &App, call: &Call<'_>, source: EventSource, first: ChangesPage) -> Answer {
+pub(super) fn stream(
+    app: &App,
+    call: &Call<'_>,
+    source: EventSource,
+    first: ChangesPage,
+) -> Answer {
     let mut events = EventStream {
         source,
         service: Arc::clone(&app.service),

@@ -11,7 +11,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method};
 use tokio::time::Instant;
 
-pub use self::events::LongPauses;
+pub(crate) use self::events::LongPauses;
 use crate::message::accept;
 use crate::message::answer::{Answer, Payload};
 use crate::message::error::{Code, Failure};
@@ -30,9 +30,9 @@ const MAX_POSITION_BYTES: usize = 256 << 10;
 /// Responds with the next changes.
 ///
 /// # Errors
-/// `invalid-bucket`, `invalid-parameter`, `invalid-position`, `changes-off`, `upgrade-unfinished`, `too-many-watchers`, and
+/// `invalid-bucket`, `invalid-parameter`, `invalid-position`, `changes-off`, `too-many-watchers`, and
 /// those of reads.
-pub async fn follow(
+pub(crate) async fn follow(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,

@@ -17,7 +17,7 @@ const TAKES: &str =
 ///
 /// # Errors
 /// `invalid-bucket`, `invalid-parameter`.
-pub fn parse(
+pub(super) fn parse(
     app: &App,
     call: &Call<'_>,
     posted: Option<&[u8]>,

@@ -10,14 +10,14 @@ use starling_api::feed::{ChangesView, DeletedKeyView, WrittenKeyView};
 use starling_node::operation::{ChangesPage, KeyChange};
 
 /// A page as one document.
-pub fn page(page: &ChangesPage, with_values: bool) -> Payload {
+pub(super) fn page(page: &ChangesPage, with_values: bool) -> Payload {
     let mut json = LateJson::default();
     put_page(&mut json, page, with_values);
     json.into_payload()
 }
 
 /// A page as a server-sent event. JSON has no line breaks, so it takes one line.
-pub fn event(page: &ChangesPage, with_values: bool) -> Payload {
+pub(super) fn event(page: &ChangesPage, with_values: bool) -> Payload {
     let mut json = LateJson::default();
     json.put_text(&format!("id: {}\ndata: ", page.next));
     put_page(&mut json, page, with_values);

@@ -35,8 +35,8 @@ const SAMPLE_PAGES: usize = 4;
 /// Explains a query with an integer that the index rounds.
 pub(crate) fn of_rounding(bucket: &Bucket, index: &IndexName) -> String {
     format!(
-        "index {index} of {bucket} rounds integers beyond 64 bits, so neighbouring integers match too. Finish the \
-         upgrade to 0.5.0, and declare the index under a new name"
+        "index {index} of {bucket} rounds integers beyond 64 bits, so neighbouring integers match too. Declare the \
+         index under a new name"
     )
 }
 

@@ -24,7 +24,7 @@ use starling_types::{Bucket, Lifespan, Right};
 ///
 /// # Errors
 /// `documents-off`, `wrong-type`, and the errors of a PUT.
-pub async fn edit(
+pub(crate) async fn edit(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,
@@ -74,7 +74,7 @@ fn suggest_put(failure: Failure) -> Failure {
 ///
 /// # Errors
 /// `invalid-request`, `invalid-parameter` and `value-too-large`.
-pub fn make_edit(write: &mut Write, source: Bytes) -> Result<(), Failure> {
+pub(crate) fn make_edit(write: &mut Write, source: Bytes) -> Result<(), Failure> {
     let refused = |error: DocumentError| Failure::from(OperationError::from(error));
     if let Content::Value(value) = &mut write.mutation.content {
         (value.content_type, value.body) = (None, source);
@@ -96,7 +96,7 @@ pub fn make_edit(write: &mut Write, source: Bytes) -> Result<(), Failure> {
 ///
 /// # Errors
 /// `forbidden`.
-pub fn authorize_expect(
+pub(crate) fn authorize_expect(
     app: &App,
     call: &Call<'_>,
     bucket: &Bucket,
@@ -134,7 +134,7 @@ fn make_increment(app: &App, write: &mut Write, source: &[u8]) -> Result<(), Fai
 }
 
 /// Adds edit-specific details to a failure. `has_conditions`: the edit has a context or an entity tag.
-pub fn explain_edit(failure: Failure, source: &[u8], has_conditions: bool) -> Failure {
+pub(crate) fn explain_edit(failure: Failure, source: &[u8], has_conditions: bool) -> Failure {
     let named = NamedConditions::of(source);
     let detail = if failure.code() == Code::DocumentsOff && (named.has_expect || named.has_bounds) {
         "this bucket takes no edits, and expect, at_least and at_most need an exact bucket; use an empty bucket after \

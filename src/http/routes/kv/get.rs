@@ -28,13 +28,13 @@ use starling_protocol::causality::{Content, Shown, Text, Value, Version};
 use starling_types::Level;
 
 /// The type of a value that was stored without one.
-pub const DEFAULT_TYPE: &str = "application/octet-stream";
+pub(super) const DEFAULT_TYPE: &str = "application/octet-stream";
 
 /// Reads a key.
 ///
 /// # Errors
 /// [`Failure`] with each status that `/openapi.json` lists for reads.
-pub async fn get(
+pub(crate) async fn get(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,
@@ -225,7 +225,7 @@ fn respond(
 }
 
 /// The error for a key without a value.
-pub fn not_found(deleted: bool, got: GetAnswer) -> Failure {
+pub(crate) fn not_found(deleted: bool, got: GetAnswer) -> Failure {
     let mut failure =
         Failure::not_found(deleted).with_context(&got.context).with_freshness(&got.freshness);
     if got.exact.is_some_and(|read| read.is_stale) {
@@ -319,7 +319,7 @@ fn several(
 ///
 /// # Errors
 /// `precondition-failed`.
-pub fn unmodified(
+pub(crate) fn unmodified(
     (if_match, if_none_match): &Both<'_>,
     tag: Option<&HeaderValue>,
     got: &GetAnswer,
@@ -372,6 +372,6 @@ fn put_metadata(headers: &mut HeaderMap, value: &Value) {
 }
 
 /// A value's type or encoding; an empty text counts as none.
-pub fn non_empty(text: &Option<Text>) -> Option<&str> {
+pub(crate) fn non_empty(text: &Option<Text>) -> Option<&str> {
     text.as_deref().filter(|text| !text.is_empty())
 }

@@ -15,7 +15,7 @@ const MAX_CHARS: usize = 255;
 ///
 /// # Errors
 /// `invalid-request` unless the key is one line of 1 to 255 visible characters.
-pub fn intent(
+pub(super) fn intent(
     headers: &HeaderMap,
     method: &Method,
     content: &Content,
@@ -30,7 +30,7 @@ pub fn intent(
 ///
 /// # Errors
 /// `invalid-request`, as for [`intent`].
-pub fn intent_of_batch(
+pub(crate) fn intent_of_batch(
     headers: &HeaderMap,
     prefix: Option<&str>,
     parts: &[&[u8]],
@@ -67,7 +67,7 @@ fn hashed(name: &str, key: &[u8]) -> Result<u128, Failure> {
 ///
 /// # Errors
 /// `invalid-request`, as for [`intent`].
-pub fn named(
+pub(crate) fn named(
     (name, key): (&str, &[u8]),
     method: &Method,
     (content, lifespan): (&Content, Lifespan),
@@ -84,7 +84,7 @@ pub fn named(
 ///
 /// # Errors
 /// `invalid-request`, as for [`intent`].
-pub fn sender(field: &str, name: Option<&str>) -> Result<Option<Sender>, Failure> {
+pub(crate) fn sender(field: &str, name: Option<&str>) -> Result<Option<Sender>, Failure> {
     name.map(|name| hashed(field, name.as_bytes()).map(|hash| Sender(hash as u64))).transpose()
 }
 

@@ -16,16 +16,16 @@ use crate::request::app::{App, Call};
 use starling_node::operation::{Freshness, RequestOptions, Service, Session, TokenFailure};
 use starling_types::{Bucket, Key, Level};
 
-pub use edit::{authorize_expect, edit, explain_edit, make_edit};
-pub use get::{get, non_empty, not_found, unmodified};
-pub use idempotency::{intent_of_batch, named, sender};
-pub use siblings::{describe, put_into, type_of};
-pub use touch::touch;
-pub use write::{delete, put, seen, value};
+pub(crate) use edit::{authorize_expect, edit, explain_edit, make_edit};
+pub(crate) use get::{get, non_empty, not_found, unmodified};
+pub(crate) use idempotency::{intent_of_batch, named, sender};
+pub(crate) use siblings::{describe, put_into, type_of};
+pub(crate) use touch::touch;
+pub(crate) use write::{delete, put, seen, value};
 
 /// Parses a request's consistency level, timeout and other options, and records the level for the metrics. `key` is
 /// `None` for a key listing.
-pub fn terms(
+pub(super) fn terms(
     app: &App,
     call: &mut Call<'_>,
     asked: &RawParameters<'_>,
@@ -57,8 +57,8 @@ pub fn terms(
 /// Verifies and decodes a session token.
 ///
 /// # Errors
-/// `invalid-session`, `upgrade-unfinished`, `not-ready`.
-pub fn session(
+/// `invalid-session`, `not-ready`.
+pub(super) fn session(
     service: &dyn Service,
     token: &str,
     bucket: &Bucket,

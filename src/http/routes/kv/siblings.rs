@@ -17,7 +17,7 @@ use starling_types::RequestId;
 
 /// How siblings are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub(super) enum Form {
     /// One object; values in base64.
     Json,
     /// One part per sibling, with raw values.
@@ -25,13 +25,13 @@ pub enum Form {
 }
 
 /// Chooses the format by `Accept`, and JSON in a tie. `None`: neither is acceptable.
-pub fn negotiate(headers: &HeaderMap) -> Option<Form> {
+pub(super) fn negotiate(headers: &HeaderMap) -> Option<Form> {
     let types = [("application", "json"), ("multipart", "mixed")];
     accept::preferred(headers, &types).map(|at| [Form::Json, Form::Multipart][at])
 }
 
 /// A sibling's metadata for JSON. The `value` field is an empty placeholder, which the caller fills in.
-pub fn describe(version: &Version) -> Sibling {
+pub(crate) fn describe(version: &Version) -> Sibling {
     let value = version.value();
     let meta = value.into_iter().flat_map(Value::shown_meta);
     Sibling {
@@ -50,12 +50,12 @@ pub fn describe(version: &Version) -> Sibling {
 }
 
 /// The type that a value is shown with.
-pub fn type_of(value: &Value) -> &str {
+pub(crate) fn type_of(value: &Value) -> &str {
     non_empty(&value.content_type).unwrap_or(DEFAULT_TYPE)
 }
 
 /// The JSON form; the caller sets the status.
-pub fn as_json(versions: &[Version], context: &str) -> Answer {
+pub(super) fn as_json(versions: &[Version], context: &str) -> Answer {
     let mut json = LateJson::default();
     put_into(&mut json, &Siblings { context: context.into(), siblings: Vec::new() }, versions);
     let mut answer = Answer::new(json.into_payload());
@@ -64,7 +64,7 @@ pub fn as_json(versions: &[Version], context: &str) -> Answer {
 }
 
 /// Appends `object` to `json`, with `versions` inserted into its last field. That field must be an empty array.
-pub fn put_into(json: &mut LateJson, object: &impl Serialize, versions: &[Version]) {
+pub(crate) fn put_into(json: &mut LateJson, object: &impl Serialize, versions: &[Version]) {
     json.put_with_list(object, versions, |json, version| match version.value() {
         Some(value) => json.put_with_value(&describe(version), &value.body),
         None => json.put(&describe(version)),
@@ -73,7 +73,7 @@ pub fn put_into(json: &mut LateJson, object: &impl Serialize, versions: &[Versio
 
 /// Builds the multipart response; the caller sets the status. The boundary is random, so that clients can't plant it in
 /// a value. `draw` generates candidates until one occurs in no value.
-pub fn as_multipart(versions: &[Version], draw: impl Fn() -> RequestId) -> Answer {
+pub(super) fn as_multipart(versions: &[Version], draw: impl Fn() -> RequestId) -> Answer {
     let boundary = loop {
         let random = draw();
         let drawn = random.as_str();

@@ -36,7 +36,7 @@ const TRIES_AT_LEVEL: u32 = 3;
 ///
 /// # Errors
 /// `not-found`, `has-siblings`, and the errors of a PUT.
-pub async fn touch(
+pub(crate) async fn touch(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,

@@ -30,7 +30,7 @@ const MAX_CONTEXT_BYTES: usize = 8 * 1024;
 ///
 /// # Errors
 /// [`Failure`] with each status that `/openapi.json` lists for writes.
-pub async fn put(
+pub(crate) async fn put(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,
@@ -76,7 +76,7 @@ pub(super) fn take_body(
 ///
 /// # Errors
 /// [`Failure`] with each status that `/openapi.json` lists for writes.
-pub async fn delete(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+pub(crate) async fn delete(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let path = call.key_path()?;
     let tombstone = |asked: &RawParameters<'_>| asked.refuse_ttl().map(|()| Content::Tombstone);
     let mut write = prepare(app, call, path, tombstone)?;
@@ -135,7 +135,7 @@ pub(super) async fn apply_unmodified_since(
 ///
 /// # Errors
 /// `invalid-context`, `not-ready`.
-pub fn seen(app: &App, context: Option<&str>, path: &KeyPath) -> Result<Seen, Failure> {
+pub(crate) fn seen(app: &App, context: Option<&str>, path: &KeyPath) -> Result<Seen, Failure> {
     let invalid = |detail: String| Failure::new(Code::InvalidContext, detail);
     match context {
         None => Ok(Seen::OwnRead),
@@ -164,7 +164,7 @@ pub(super) fn value_head(
 ///
 /// # Errors
 /// `headers-too-large`, `invalid-request` for metadata.
-pub fn value(
+pub(crate) fn value(
     [content_type, content_encoding]: [Option<&str>; 2],
     meta: Vec<(&str, &str)>,
     body: Bytes,

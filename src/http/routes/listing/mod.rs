@@ -65,8 +65,8 @@ fn failure_under_prefix(error: FindError, deadline: Instant) -> Failure {
 /// Lists keys.
 ///
 /// # Errors
-/// `invalid-bucket`, `invalid-parameter`, `invalid-cursor`, `upgrade-unfinished`, and the errors of reads.
-pub async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+/// `invalid-bucket`, `invalid-parameter`, `invalid-cursor`, and the errors of reads.
+pub(super) async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let bucket = target::bucket(call.rest())?;
     let head = call.head;
     let mut options = KeyOptions::default();
@@ -94,9 +94,9 @@ pub async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
 /// Finds keys by an index.
 ///
 /// # Errors
-/// `invalid-bucket`, `invalid-parameter`, `invalid-cursor`, `no-such-index`, `index-building`, `index-failed`,
-/// `upgrade-unfinished`, and the errors of reads.
-pub async fn find(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+/// `invalid-bucket`, `invalid-parameter`, `invalid-cursor`, `no-such-index`, `index-building`, `index-failed`, and the
+/// errors of reads.
+pub(super) async fn find(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let (bucket, index) = call.rest().split_once('/').unwrap_or_default();
     let (bucket, index) = (target::bucket(bucket)?, target::index(index)?);
     let head = call.head;

@@ -31,10 +31,10 @@ const NAMES: [[&str; 2]; 8] = [
 
 /// The unparsed options, in the order of [`NAMES`].
 #[derive(Debug, Default)]
-pub struct Options<'a>([Option<Given<'a>>; NAMES.len()]);
+pub(crate) struct Options<'a>([Option<Given<'a>>; NAMES.len()]);
 
 #[derive(Debug)]
-pub struct ListOptions {
+pub(crate) struct ListOptions {
     pub selection: Selection,
     pub limit: usize,
     pub with_values: bool,
@@ -47,7 +47,12 @@ impl<'a> Options<'a> {
     ///
     /// # Errors
     /// `invalid-parameter` if it is repeated with another value, or applies only to single keys.
-    pub fn take(&mut self, name: &str, is_header: bool, text: &'a str) -> Result<bool, Failure> {
+    pub(crate) fn take(
+        &mut self,
+        name: &str,
+        is_header: bool,
+        text: &'a str,
+    ) -> Result<bool, Failure> {
         if name == "sloppy" {
             return Err(query::unknown(name, "lists are read from replicas alone"));
         }
@@ -60,7 +65,7 @@ impl<'a> Options<'a> {
     ///
     /// # Errors
     /// `invalid-parameter`.
-    pub fn parse(&self, bucket: Bucket) -> Result<ListOptions, Failure> {
+    pub(crate) fn parse(&self, bucket: Bucket) -> Result<ListOptions, Failure> {
         let [prefix, start, end, limit, reverse, values, cursor, count] = &self.0;
         let bytes = |given: &Option<Given<'_>>| given.as_ref().map(decode).transpose();
         let is_set = |given: &Option<Given<'_>>| given.as_ref().map(parse_flag).transpose();
@@ -94,7 +99,7 @@ impl<'a> Options<'a> {
 
 /// The unparsed options of a list of keys.
 #[derive(Debug, Default)]
-pub struct KeyOptions<'a> {
+pub(crate) struct KeyOptions<'a> {
     unrepaired: Option<Given<'a>>,
     expired: Option<Given<'a>>,
     others: Options<'a>,
@@ -105,7 +110,12 @@ impl<'a> KeyOptions<'a> {
     ///
     /// # Errors
     /// The errors of [`Options::take`].
-    pub fn take(&mut self, name: &str, is_header: bool, text: &'a str) -> Result<bool, Failure> {
+    pub(crate) fn take(
+        &mut self,
+        name: &str,
+        is_header: bool,
+        text: &'a str,
+    ) -> Result<bool, Failure> {
         match name {
             "unrepaired" => {
                 let name = if is_header { "Starling-Unrepaired" } else { "unrepaired" };
@@ -122,7 +132,7 @@ impl<'a> KeyOptions<'a> {
     ///
     /// # Errors
     /// `invalid-parameter`.
-    pub fn parse(&self, bucket: Bucket) -> Result<(ListOptions, KeyFlags), Failure> {
+    pub(crate) fn parse(&self, bucket: Bucket) -> Result<(ListOptions, KeyFlags), Failure> {
         let is_set = |given: &Option<Given<'_>>| given.as_ref().map_or(Ok(false), parse_flag);
         let flags = KeyFlags {
             is_unrepaired: is_set(&self.unrepaired)?,
@@ -139,7 +149,7 @@ impl<'a> KeyOptions<'a> {
 
 /// The options that only a list of keys has.
 #[derive(Debug)]
-pub struct KeyFlags {
+pub(crate) struct KeyFlags {
     pub is_unrepaired: bool,
     pub has_expired: bool,
 }
@@ -147,7 +157,7 @@ pub struct KeyFlags {
 /// The unparsed options of an index query. Here `prefix`, `start` and `end` apply to an indexed field instead of the
 /// key.
 #[derive(Debug, Default)]
-pub struct QueryOptions<'a> {
+pub(crate) struct QueryOptions<'a> {
     equal: Option<Given<'a>>,
     others: Options<'a>,
 }
@@ -157,7 +167,12 @@ impl<'a> QueryOptions<'a> {
     ///
     /// # Errors
     /// `invalid-parameter` if it came before with another value, or is a consistency level.
-    pub fn take(&mut self, name: &str, is_header: bool, text: &'a str) -> Result<bool, Failure> {
+    pub(crate) fn take(
+        &mut self,
+        name: &str,
+        is_header: bool,
+        text: &'a str,
+    ) -> Result<bool, Failure> {
         match name {
             "consistency" | "r" | "w" | "sloppy" | "session" | "max_staleness"
             | "max-staleness" => Err(query::unknown(name, "a query always reads at quorum")),
@@ -179,7 +194,7 @@ impl<'a> QueryOptions<'a> {
     ///
     /// # Errors
     /// `invalid-parameter`.
-    pub fn parse(
+    pub(crate) fn parse(
         mut self,
         bucket: Bucket,
         index: IndexName,

@@ -15,7 +15,7 @@ use starling_node::operation::{ListAnswer, ListedKey};
 use starling_protocol::causality::{Shown, Version};
 
 /// A page as one document.
-pub fn page(page: &ListAnswer, with_values: bool, hint: Option<String>) -> Payload {
+pub(crate) fn page(page: &ListAnswer, with_values: bool, hint: Option<String>) -> Payload {
     let mut json = LateJson::default();
     // Assemble the object by hand. `put_with_list` requires the array to be the last field, but `keys` is the first.
     json.put_text("{\"keys\":[");
@@ -30,7 +30,7 @@ pub fn page(page: &ListAnswer, with_values: bool, hint: Option<String>) -> Paylo
 }
 
 /// A page with one key per line.
-pub fn lines(page: &ListAnswer, with_values: bool) -> Payload {
+pub(crate) fn lines(page: &ListAnswer, with_values: bool) -> Payload {
     let mut json = LateJson::default();
     for key in &page.keys {
         put_key(&mut json, key, with_values);
@@ -45,7 +45,7 @@ fn put_key(json: &mut LateJson, key: &ListedKey, with_values: bool) {
 
 /// Appends a key's JSON. `wrap` may embed the key's view in a larger object. The view's fields must come last there,
 /// because the value is spliced in at the end.
-pub fn put_key_as<T: Serialize>(
+pub(crate) fn put_key_as<T: Serialize>(
     json: &mut LateJson,
     key: &ListedKey,
     with_values: bool,

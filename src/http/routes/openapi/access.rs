@@ -8,7 +8,7 @@ use crate::request::access::Need;
 use crate::routes::router::ROUTES;
 
 /// `/v1/tokens` and below.
-pub fn tokens() -> Paths {
+pub(super) fn tokens() -> Paths {
     let list = operation(
         "cluster",
         "getTokens",
@@ -65,7 +65,7 @@ pub fn tokens() -> Paths {
 }
 
 /// The authentication schemes.
-pub fn schemes() -> Value {
+pub(super) fn schemes() -> Value {
     json!({"token": {
         "type": "http",
         "scheme": "bearer",
@@ -75,7 +75,7 @@ pub fn schemes() -> Value {
 }
 
 /// Adds the security requirement and its error responses to each call.
-pub fn secure(paths: &mut Map<String, Value>) {
+pub(super) fn secure(paths: &mut Map<String, Value>) {
     for route in &ROUTES {
         for method in route.methods() {
             let path = paths.get_mut(route.template).and_then(Value::as_object_mut);

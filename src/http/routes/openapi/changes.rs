@@ -7,7 +7,7 @@ use super::{Paths, operation, reading};
 use starling_types::duration::PATTERN;
 
 /// `/v1/changes/{bucket}`.
-pub fn changes() -> Paths {
+pub(super) fn changes() -> Paths {
     let mut parameters = parameters(&["Bucket", "Timeout", "TimeoutHeader", "RequestId"]);
     if let Some(parameters) = parameters.as_array_mut() {
         parameters.extend(own_parameters());
@@ -47,7 +47,7 @@ pub fn changes() -> Paths {
 }
 
 /// The parameter `wait`.
-pub fn wait(description: &str) -> Value {
+pub(super) fn wait(description: &str) -> Value {
     let schema = json!({"type": "string", "pattern": format!("^{PATTERN}$"), "default": "0s"});
     json!({"name": "wait", "in": "query", "description": description, "schema": schema})
 }

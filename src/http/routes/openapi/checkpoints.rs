@@ -6,7 +6,7 @@ use super::parts::{bytes, json_body, one_of, parameter, reply, with_errors};
 use super::{Paths, operation, reading};
 
 /// `/v1/holds`, `/v1/checkpoints`, `/v1/backups` and `/v1/histories`.
-pub fn checkpoints() -> Paths {
+pub(super) fn checkpoints() -> Paths {
     let holds = [
         "Check that a hold was not interrupted",
         "Stop purges, and keep delivered hints and moved vnodes, for one minute",

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::parts::{one_of, parameters, reply, with_errors};
 use super::{Paths, operation, reading};
 
-pub fn documents() -> Paths {
+pub(super) fn documents() -> Paths {
     let document =
         one_of(200, "The OpenAPI document", "application/json", json!({"type": "object"}));
     let openapi = operation(

@@ -7,7 +7,7 @@ use super::parts::{
 };
 use super::{Paths, operation, reading};
 
-pub fn keys() -> Paths {
+pub(super) fn keys() -> Paths {
     let forms = [("kv", "Kv", "Key"), ("kv64", "Kv64", "Key64")];
     let paths =
         forms.map(|(path, id, key)| (format!("/v1/{path}/{{bucket}}/{{key}}"), key_path(id, key)));

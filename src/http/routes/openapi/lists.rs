@@ -7,7 +7,7 @@ use super::{Paths, operation, reading};
 use starling_api::keys::MOST_COUNTED;
 
 /// `/v1/keys/{bucket}` and `/v1/index/{bucket}/{name}`.
-pub fn lists() -> Paths {
+pub(super) fn lists() -> Paths {
     vec![
         ("/v1/keys/{bucket}".into(), reading(list()).into()),
         ("/v1/index/{bucket}/{name}".into(), reading(find()).into()),

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::parts::{json_body, parameters, reply, with_errors};
 use super::{Paths, operation, reading};
 
-pub fn operators() -> Paths {
+pub(super) fn operators() -> Paths {
     let summary = "Stop reporting the alarms that this node has raised so far";
     let alarms = call(
         "deleteAlarms",

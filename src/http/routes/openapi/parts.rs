@@ -7,27 +7,27 @@ use starling_types::Level;
 use starling_types::duration::PATTERN;
 
 /// A reference to a shared parameter.
-pub fn parameter(name: &str) -> Value {
+pub(super) fn parameter(name: &str) -> Value {
     json!({"$ref": format!("#/components/parameters/{name}")})
 }
 
 /// References to shared parameters.
-pub fn parameters(names: &[&str]) -> Value {
+pub(super) fn parameters(names: &[&str]) -> Value {
     names.iter().map(|name| parameter(name)).collect()
 }
 
-pub fn schema(name: &str) -> Value {
+pub(super) fn schema(name: &str) -> Value {
     json!({"$ref": format!("#/components/schemas/{name}")})
 }
 
-pub fn headers(names: &[&str]) -> Value {
+pub(super) fn headers(names: &[&str]) -> Value {
     let reference =
         |name: &&str| ((*name).to_owned(), json!({"$ref": format!("#/components/headers/{name}")}));
     names.iter().map(reference).collect::<Map<_, _>>().into()
 }
 
 /// The only successful response of a call.
-pub fn one_of(status: u16, description: &str, media_type: &str, schema: Value) -> Value {
+pub(super) fn one_of(status: u16, description: &str, media_type: &str, schema: Value) -> Value {
     json!({ status.to_string(): {
         "description": description,
         "headers": headers(&["Starling-Request-Id"]),
@@ -36,12 +36,12 @@ pub fn one_of(status: u16, description: &str, media_type: &str, schema: Value) -
 }
 
 /// 200 with JSON.
-pub fn reply(description: &str, name: &str) -> Value {
+pub(super) fn reply(description: &str, name: &str) -> Value {
     one_of(200, description, "application/json", schema(name))
 }
 
 /// The schema of a binary body. Client generators support this form, but not a wildcard media type.
-pub fn bytes() -> Value {
+pub(super) fn bytes() -> Value {
     json!({"type": "string", "format": "binary"})
 }
 
@@ -49,7 +49,7 @@ pub fn bytes() -> Value {
 const ALWAYS: [u16; 3] = [414, 431, 501];
 
 /// Adds the errors with these statuses, and those that every call can have.
-pub fn with_errors(mut responses: Value, statuses: &[u16]) -> Value {
+pub(super) fn with_errors(mut responses: Value, statuses: &[u16]) -> Value {
     for status in statuses.iter().chain(&ALWAYS) {
         let reference = json!({"$ref": format!("#/components/responses/E{status}")});
         responses[status.to_string()] = reference;
@@ -58,7 +58,7 @@ pub fn with_errors(mut responses: Value, statuses: &[u16]) -> Value {
 }
 
 /// Adds the `foreign-origin` error to each mutating operation of a path.
-pub fn refuse_foreign_pages(path: &mut Value) {
+pub(super) fn refuse_foreign_pages(path: &mut Value) {
     for (method, operation) in path.as_object_mut().into_iter().flatten() {
         if !["get", "head"].contains(&method.as_str()) {
             operation["responses"]["403"] = json!({"$ref": "#/components/responses/E403"});
@@ -67,13 +67,13 @@ pub fn refuse_foreign_pages(path: &mut Value) {
 }
 
 /// A request's body.
-pub fn body(description: &str, media_type: &str, schema: Value) -> Value {
+pub(super) fn body(description: &str, media_type: &str, schema: Value) -> Value {
     let content = json!({ media_type: { "schema": schema } });
     json!({"description": description, "required": true, "content": content})
 }
 
 /// A request's JSON body.
-pub fn json_body(name: &str) -> Value {
+pub(super) fn json_body(name: &str) -> Value {
     body("At most 1 MiB", "application/json", schema(name))
 }
 
@@ -92,7 +92,7 @@ fn kv_headers(more: &[&str]) -> Value {
 }
 
 /// The successful responses to reads of keys.
-pub fn kv_read() -> Value {
+pub(super) fn kv_read() -> Value {
     let value_headers = [
         "Starling-Version",
         "Starling-Siblings",
@@ -139,7 +139,7 @@ pub fn kv_read() -> Value {
 }
 
 /// The successful response to writes of keys.
-pub fn kv_write() -> Value {
+pub(super) fn kv_write() -> Value {
     json!({"204": {
         "description": "Written at the requested level; with an ETag if there is a single version",
         "headers":
@@ -150,7 +150,7 @@ pub fn kv_write() -> Value {
 }
 
 /// Describes one response for each error status, and lists that status's error codes in it.
-pub fn error_responses() -> Value {
+pub(super) fn error_responses() -> Value {
     let mut responses = Map::new();
     for about in &ABOUT {
         let name = format!("E{}", about.status.as_u16());
@@ -200,7 +200,7 @@ fn both(name: &str, header: &str, description: &str, schema: Value) -> [Value; 2
 }
 
 /// `components.parameters`.
-pub fn shared_parameters() -> Value {
+pub(super) fn shared_parameters() -> Value {
     let count = json!({"type": "integer", "minimum": 1, "maximum": 255});
     let of_reads = json!({"oneOf": [{"enum": Level::NAMES_FOR_READS}, count]});
     let of_writes = json!({"oneOf": [{"enum": Level::NAMES}, count]});
@@ -456,7 +456,7 @@ fn request_headers() -> [(&'static str, Value); 16] {
 }
 
 /// `components.headers`.
-pub fn shared_headers() -> Value {
+pub(super) fn shared_headers() -> Value {
     let entries = [
         ("Starling-Context", "Opaque token of the versions that the client has now seen"),
         ("Starling-Version", "The version's public name"),

@@ -36,7 +36,7 @@ macro_rules! define {
 }
 
 /// The schemas of all request and response bodies.
-pub fn schemas() -> Value {
+pub(super) fn schemas() -> Value {
     let mut settings = SchemaSettings::draft2020_12().with_transform(RecursiveTransform(simplify));
     settings.definitions_path = "/components/schemas".into();
     let mut requests: SchemaGenerator = settings.clone().for_deserialize().into();

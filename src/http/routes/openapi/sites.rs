@@ -9,7 +9,7 @@ const ERRORS_WITH_BODY: &[u16] = &[400, 405, 408, 409, 413, 415, 429, 500, 503];
 const ERRORS_WITH_NAME: &[u16] = &[400, 404, 405, 409, 429, 500, 503];
 
 /// `/v1/sites` and below, `/v1/cluster/rejoin`, and `/v1/replication/{bucket}`.
-pub fn sites() -> Paths {
+pub(super) fn sites() -> Paths {
     let list = operation(
         "cluster",
         "getSites",

@@ -43,7 +43,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How soon the peers are asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 
-pub struct Restoration {
+pub(crate) struct Restoration {
     parts: CoreParts,
     greetings: Arc<Greetings>,
     epochs: Arc<Epochs>,
@@ -51,7 +51,7 @@ pub struct Restoration {
 }
 
 impl Restoration {
-    pub fn new(
+    pub(crate) fn new(
         parts: &CoreParts,
         greetings: &Arc<Greetings>,
         epochs: &Arc<Epochs>,
@@ -66,7 +66,7 @@ impl Restoration {
     ///
     /// # Errors
     /// [`StartError`].
-    pub async fn prepare(self: &Arc<Self>) -> Result<(), StartError> {
+    pub(crate) async fn prepare(self: &Arc<Self>) -> Result<(), StartError> {
         let (runtime, past) = (&self.parts.runtime, &self.greetings.past);
         while !runtime.phase.borrow().is_over() {
             if are_too_many_behind(&self.greetings) {
@@ -81,14 +81,14 @@ impl Restoration {
     }
 
     /// Gets this node its vote back, if it is behind. Call this after [`Self::prepare`].
-    pub fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         if self.greetings.past.behind().is_some() {
             self.parts.runtime.run(NextEpoch(Arc::clone(self)));
         }
     }
 
     /// Reports this node's purge numbers to a peer that is behind.
-    pub async fn answer_purge_numbers(&self) -> Reply {
+    pub(crate) async fn answer_purge_numbers(&self) -> Reply {
         self.greetings.refuse_if_ended()?;
         let stamp = self.parts.layout.get().ok_or(Refusal::NotServing)?.stamp;
         let vnodes = &self.parts.replica.vnodes;

@@ -49,7 +49,7 @@ struct Shown {
 
 impl FirstState {
     /// Waits until a state lists this node, and persists that state.
-    pub async fn wait_to_be_applied(
+    pub(crate) async fn wait_to_be_applied(
         self: &Arc<Self>,
         applies: bool,
     ) -> Result<ClusterState, StartError> {
@@ -248,7 +248,10 @@ impl FirstState {
     ///
     /// # Errors
     /// [`StartError`] if that state can't be stored.
-    pub async fn present_state(&self, stored: ClusterState) -> Result<ClusterState, StartError> {
+    pub(crate) async fn present_state(
+        &self,
+        stored: ClusterState,
+    ) -> Result<ClusterState, StartError> {
         let own = &self.runtime.opened.identity;
         if stored.lists(&own.node, own.incarnation) {
             return Ok(stored);
@@ -303,7 +306,7 @@ impl FirstState {
     }
 
     /// Describes this node, if it wants to join.
-    pub async fn answer_describe(&self) -> Reply {
+    pub(crate) async fn answer_describe(&self) -> Reply {
         if self.layout.get().is_some() || self.runtime.phase.borrow().is_over() {
             return Err(Refusal::NotServing);
         }

@@ -37,7 +37,7 @@ const FIRST_FOUNDER_WITHIN: Duration = Duration::from_secs(20);
 impl FirstState {
     /// Agrees on epoch 1 with the other founding nodes, and persists it. Waits indefinitely for silent founders: no
     /// node serves before all have confirmed.
-    pub async fn form(self: &Arc<Self>) -> Result<ClusterState, StartError> {
+    pub(crate) async fn form(self: &Arc<Self>) -> Result<ClusterState, StartError> {
         let settings = &self.runtime.settings;
         let terms =
             FoundingTerms::new(self.founders(), settings.partitions, settings.replication_factor);
@@ -121,7 +121,7 @@ impl FirstState {
 
     /// Responds to another founding node with this node's offer. Once the cluster has formed, the offer always names
     /// that cluster.
-    pub fn answer_offer(&self, offer: &Offer) -> Result<Offer, Refusal> {
+    pub(crate) fn answer_offer(&self, offer: &Offer) -> Result<Offer, Refusal> {
         let Some(layout) = self.layout.get() else {
             let mut formation = self.formation.lock();
             let formation = formation.as_mut().ok_or(Refusal::NotServing)?;
@@ -152,7 +152,7 @@ impl FirstState {
     }
 
     /// Like [`Self::answer_offer`], and adds the offers that this process has heard.
-    pub fn answer_offer_with_all(&self, offer: &Offer) -> Reply {
+    pub(crate) fn answer_offer_with_all(&self, offer: &Offer) -> Reply {
         let own = self.answer_offer(offer)?;
         // A candidate no longer asks the other founders, so its news would keep the caller waiting.
         let is_current = !self.is_candidate.load(Ordering::Relaxed);
@@ -246,7 +246,7 @@ impl FirstState {
         }
     }
 
-    pub fn wait_for(&self, nodes: &[NodeId]) {
+    pub(crate) fn wait_for(&self, nodes: &[NodeId]) {
         let names: Vec<&str> = nodes.iter().map(NodeId::as_str).collect();
         let text = format!("the cluster is forming; waiting for {}", names.join(", "));
         self.runtime.phase.change(|phase| {

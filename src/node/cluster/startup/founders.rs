@@ -40,14 +40,14 @@ type Newcomers = BTreeMap<NodeId, Newcomer>;
 
 impl FirstState {
     /// Notes the address of a node that has called while this one has no cluster state.
-    pub fn note_caller(&self, address: &str) {
+    pub(crate) fn note_caller(&self, address: &str) {
         if self.layout.get().is_none() && self.callers.lock().len() < MAX_CALLERS {
             self.callers.lock().extend(PeerAddress::new(address));
         }
     }
 
     /// Listens for a cluster that lists this node's name. The members of a cluster call each down node once a second.
-    pub async fn is_called_by_a_cluster(&self) -> bool {
+    pub(crate) async fn is_called_by_a_cluster(&self) -> bool {
         self.runtime.set_start_reason(
             "the data directory is empty; listening for a cluster that knows this node",
         );
@@ -64,7 +64,7 @@ impl FirstState {
     }
 
     /// Describes this node to a peer that is searching for founders.
-    pub fn answer_survey(&self, caller: &PeerAddress) -> Reply {
+    pub(crate) fn answer_survey(&self, caller: &PeerAddress) -> Reply {
         self.note_caller(caller.as_str());
         Ok(Answer::Newcomer(Box::new(self.newcomer())))
     }
@@ -115,7 +115,7 @@ impl FirstState {
     ///
     /// # Errors
     /// [`StartError`] if the data directory can't be written.
-    pub async fn form_of_expected(
+    pub(crate) async fn form_of_expected(
         self: &Arc<Self>,
         expected: usize,
     ) -> Result<Option<ClusterState>, StartError> {
@@ -169,7 +169,7 @@ impl FirstState {
     ///
     /// # Errors
     /// [`StartError`] if the data directory can't be written, or if that cluster has left this folder out.
-    pub async fn form_of_folders(
+    pub(crate) async fn form_of_folders(
         self: &Arc<Self>,
         own: &Renewal,
     ) -> Result<ClusterState, StartError> {
@@ -242,7 +242,10 @@ impl FirstState {
     ///
     /// # Errors
     /// [`StartError::Write`].
-    pub async fn wait_until_merged(self: &Arc<Self>, renewal: &Renewal) -> Result<(), StartError> {
+    pub(crate) async fn wait_until_merged(
+        self: &Arc<Self>,
+        renewal: &Renewal,
+    ) -> Result<(), StartError> {
         while !self.is_merged().await {
             if self.runtime.phase.borrow().is_over() {
                 return Ok(());

@@ -7,7 +7,7 @@ use starling_types::{ReplicationFactor, Weight, Zone};
 /// Logs a message if the settings name peers, but none of them is in the data directory's cluster. The operator may
 /// expect this node to join them, which it won't. This is not an error, because those nodes may have been replaced
 /// since, or have other names.
-pub fn another_cluster(settings: &Settings, state: &ClusterState) {
+pub(crate) fn another_cluster(settings: &Settings, state: &ClusterState) {
     let named = settings.named_peers();
     let members: Vec<&str> = state.nodes.iter().map(|node| &*node.peer).collect();
     // Skip the check with `expected_nodes`: the configured address is then a shared host name, not a member's own
@@ -25,7 +25,7 @@ pub fn another_cluster(settings: &Settings, state: &ClusterState) {
 }
 
 /// Warns about settings that only apply when a node joins, if the cluster now has different values.
-pub fn settled_by_the_cluster(settings: &Settings, state: &ClusterState) {
+pub(crate) fn settled_by_the_cluster(settings: &Settings, state: &ClusterState) {
     let Some(node) = state.node(&settings.id) else { return };
     if settings.zone != Zone::default() && settings.zone != node.zone {
         tracing::warn!(

@@ -9,7 +9,7 @@ mod behind;
 mod candidate;
 mod formation;
 mod founders;
-pub mod mentions;
+pub(crate) mod mentions;
 mod old_state;
 mod outdated;
 
@@ -20,7 +20,7 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-pub use self::behind::Restoration;
+pub(crate) use self::behind::Restoration;
 use crate::cluster::Epochs;
 use crate::disk::Disk;
 use crate::layout::CurrentLayout;
@@ -32,7 +32,7 @@ use starling_peer::PeerAddress;
 use starling_protocol::cluster::formation::Formation;
 
 /// Obtains the first cluster state for a node that has none.
-pub struct FirstState {
+pub(crate) struct FirstState {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -45,11 +45,13 @@ pub struct FirstState {
     /// The copied folders of a new cluster are not merged yet.
     pub is_merging: AtomicBool,
     is_candidate: AtomicBool,
+    /// The node waits with an old state, and has met an older release.
+    has_met_old_release: AtomicBool,
     begun: Instant,
 }
 
 impl FirstState {
-    pub fn new(parts: &CoreParts, epochs: &Arc<Epochs>) -> Self {
+    pub(crate) fn new(parts: &CoreParts, epochs: &Arc<Epochs>) -> Self {
         let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
         Self {
             is_merging: AtomicBool::new(runtime.opened.copied_folder().is_some()),
@@ -62,6 +64,7 @@ impl FirstState {
             formation: Mutex::default(),
             callers: Mutex::default(),
             is_candidate: AtomicBool::new(false),
+            has_met_old_release: AtomicBool::new(false),
             begun: Instant::now(),
         }
     }

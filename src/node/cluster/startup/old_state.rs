@@ -3,6 +3,7 @@
 //! The node applies the rules of level 5 to such a state. Earlier releases would apply those of the stored level. So the
 //! node waits while one of them runs, and then closes its data directory to them.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -38,7 +39,7 @@ struct Survey {
     /// The latest state that is not old.
     later: Option<ClusterState>,
     too_old: Vec<NodeId>,
-    /// A majority of the voters runs this release.
+    /// A majority of the voters runs this release. Other nodes that wait because of an older release don't count.
     has_majority: bool,
 }
 
@@ -48,7 +49,7 @@ impl FirstState {
     ///
     /// # Errors
     /// [`StartError::Directory`].
-    pub async fn wait_with_old_state(
+    pub(crate) async fn wait_with_old_state(
         &self,
         stored: &ClusterState,
     ) -> Result<Option<ClusterState>, StartError> {
@@ -61,11 +62,13 @@ impl FirstState {
             // After it has met old nodes, the operator may be stopping them to copy all directories.
             let is_alone = logged.is_none() && Instant::now() >= alone_until;
             if later.is_some() || is_closed || (too_old.is_empty() && (has_majority || is_alone)) {
+                self.has_met_old_release.store(false, Ordering::Relaxed);
                 return Ok(later);
             }
             if too_old.is_empty() && logged.is_none() {
                 self.runtime.set_start_reason("looking for nodes that still run an old release");
             } else if logged.as_ref() != Some(&too_old) {
+                self.has_met_old_release.store(true, Ordering::Relaxed);
                 let why = self.advice(stored, &too_old);
                 tracing::error!(why, "not serving");
                 self.runtime.set_start_reason(&why);
@@ -83,7 +86,7 @@ impl FirstState {
     ///
     /// # Errors
     /// [`StartError`] if the data directory can't be written.
-    pub async fn leave_old_release(
+    pub(crate) async fn leave_old_release(
         &self,
         stored: ClusterState,
         later: Option<ClusterState>,
@@ -107,9 +110,13 @@ impl FirstState {
     }
 
     /// Tells a peer with an old state this node's state, also before this node has begun to use it.
-    pub fn answer_stored_state(&self) -> Reply {
+    pub(crate) fn answer_stored_state(&self) -> Reply {
         if self.layout.get().is_some() {
             return self.epochs.answer_state(None);
+        }
+        // Nodes that only wait must not form a majority when the operator stops the last old node.
+        if self.has_met_old_release.load(Ordering::Relaxed) {
+            return Err(Refusal::Later);
         }
         let opened = &self.runtime.opened;
         // Not all survivors may have stored a forced recovery yet.
@@ -170,7 +177,7 @@ impl FirstState {
         if too_old.is_empty() {
             return format!(
                 "the nodes with an old release have stopped, and this node has changed nothing. It goes on once most nodes \
-                 run {release}, and then there is no way back. So first {after_a_stop}"
+                 are started again with {release}, and then there is no way back. So first {after_a_stop}"
             );
         }
         let names: Vec<&str> = too_old.iter().map(NodeId::as_str).collect();

@@ -23,13 +23,13 @@ pub(super) struct FirstMatches<T> {
 }
 
 impl<T> FirstMatches<T> {
-    pub fn new(range: &IndexRange, most_positions: usize, most_bytes: usize) -> Self {
+    pub(super) fn new(range: &IndexRange, most_positions: usize, most_bytes: usize) -> Self {
         let (covered, order, found) = (range.positions.clone(), range.order, BTreeMap::new());
         Self { covered, order, last: None, found, bytes: 0, most_positions, most_bytes }
     }
 
     /// Ends the page at a position, unless it ends earlier.
-    pub fn end_at(&mut self, last: Bytes) {
+    pub(super) fn end_at(&mut self, last: Bytes) {
         if self.covered.contains(&last) {
             self.covered = positions_up_to(&self.covered, &last, self.order);
             self.last = Some(last);
@@ -37,7 +37,7 @@ impl<T> FirstMatches<T> {
     }
 
     /// Adds a position. Returns false if it is outside the page.
-    pub fn add(&mut self, position: Bytes, item: impl FnOnce() -> T) -> bool {
+    pub(super) fn add(&mut self, position: Bytes, item: impl FnOnce() -> T) -> bool {
         if !self.covered.contains(&position) {
             return false;
         }
@@ -62,7 +62,7 @@ impl<T> FirstMatches<T> {
     }
 
     /// The positions in the order of the query, and the position at which the page ends.
-    pub fn into_sorted(self) -> (Vec<(Bytes, T)>, Option<Bytes>) {
+    pub(super) fn into_sorted(self) -> (Vec<(Bytes, T)>, Option<Bytes>) {
         let mut found = Vec::from_iter(self.found);
         found.retain(|(position, _)| self.covered.contains(position));
         if self.order == Order::Descending {

@@ -18,12 +18,12 @@ use starling_types::{Bucket, Key, KeyRange, Level, Order, PartitionId};
 const READ_BYTES: u32 = 4 << 20;
 
 /// Keys with the digests of their records; `None` where replicas differ.
-pub type KeyDigests = Vec<(Key, Option<u64>)>;
+pub(crate) type KeyDigests = Vec<(Key, Option<u64>)>;
 
 impl Coordinator {
     /// Lists up to `limit` keys at a level. Also returns the position to resume from; `None` at the end. A damaged key is
     /// listed without a digest.
-    pub async fn list_digests(
+    pub(crate) async fn list_digests(
         &self,
         layout: &Layout,
         terms: &CallOptions,

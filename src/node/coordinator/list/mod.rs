@@ -20,7 +20,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
-pub use self::digests::KeyDigests;
+pub(crate) use self::digests::KeyDigests;
 use self::pages::PageJob;
 use crate::coordinator::Coordinator;
 use crate::coordinator::fetched::ReadRecord;
@@ -113,7 +113,7 @@ pub(super) fn memory_for_small(list: &List) -> usize {
 
 impl Coordinator {
     /// Lists keys for a client.
-    pub async fn list(self: &Arc<Self>, list: List) -> Result<ListAnswer, ListError> {
+    pub(crate) async fn list(self: &Arc<Self>, list: List) -> Result<ListAnswer, ListError> {
         let _serving = self.runtime.clients.serve();
         let room = &self.runtime.memory.clients;
         let until = (Instant::now() + PATIENCE).min(list.terms.deadline);

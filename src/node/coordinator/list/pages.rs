@@ -19,7 +19,7 @@ use starling_types::{Bucket, KeyRange, Level, Order, VnodeId};
 
 /// The range and limits to read in each partition.
 #[derive(Clone, Debug)]
-pub struct PageJob {
+pub(super) struct PageJob {
     pub bucket: Bucket,
     pub range: KeyRange,
     pub order: Order,

@@ -29,7 +29,7 @@ use starling_storage::BoxFuture;
 use starling_telemetry::{RunningStep, Scope};
 use starling_types::{KeyPath, Level};
 
-pub type WriteOutcome = Result<WriteAnswer, WriteFailure>;
+pub(crate) type WriteOutcome = Result<WriteAnswer, WriteFailure>;
 
 /// Writes that pass through the steps together. From the queue on, their keys are distinct, except in a round.
 pub(in crate::coordinator) struct WriteBundle {
@@ -98,7 +98,11 @@ pub(super) struct AwaitedWrite {
 
 impl AwaitedWrite {
     /// Waits for the outcome, for at most `margin` beyond the deadline. `None` if the write is sent back.
-    pub async fn outcome(mut self, layout: &Layout, margin: Duration) -> Option<WriteOutcome> {
+    pub(super) async fn outcome(
+        mut self,
+        layout: &Layout,
+        margin: Duration,
+    ) -> Option<WriteOutcome> {
         let mut received = timeout_at(self.deadline, &mut self.outcome).await;
         let is_unbegun = received.is_err() && self.waits_in_round.load(Ordering::SeqCst);
         if received.is_err() && !is_unbegun {
@@ -133,14 +137,14 @@ pub(in crate::coordinator) struct WriteOrigin {
 
 impl WriteOrigin {
     /// Whether another node has sent the write. That node retries it if it is not begun here.
-    pub fn is_forwarded(self) -> bool {
+    pub(super) fn is_forwarded(self) -> bool {
         self.route != WriteRoute::Direct
     }
 }
 
 /// The sender of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WriteRoute {
+pub(crate) enum WriteRoute {
     /// A client.
     Direct,
     /// A node that takes this one for healthy.
@@ -310,7 +314,7 @@ impl WriteBundle {
     }
 
     /// Does `work` in a task, which logs and times it for the requests of the writes.
-    pub fn spawn(self, work: impl FnOnce(Self) -> BoxFuture<'static, ()>) {
+    pub(crate) fn spawn(self, work: impl FnOnce(Self) -> BoxFuture<'static, ()>) {
         let scope = match self.is_gathered {
             true => Scope::shared(self.writes.iter().map(|pending| &pending.scope)),
             false => self.writes[0].scope.clone(),
@@ -326,7 +330,7 @@ impl WriteBundle {
     }
 
     /// Moves the bundle to the epoch of another layout.
-    pub fn move_to(&mut self, layout: Arc<Layout>) {
+    pub(crate) fn move_to(&mut self, layout: Arc<Layout>) {
         for pending in &mut self.writes {
             pending.set = layout.replica_set(pending.path());
             let bucket = &pending.write.mutation.path.bucket;
@@ -376,33 +380,33 @@ impl WriteBundle {
 
     /// Whether this bundle may block, which requires that it has only one write. Two larger bundles could deadlock,
     /// each holding a turn that the other needs.
-    pub fn may_wait(&self) -> bool {
+    pub(crate) fn may_wait(&self) -> bool {
         matches!(&self.writes[..], [only] if !only.origin.has_companions)
     }
 }
 
 impl PendingWrite {
-    pub fn path(&self) -> &KeyPath {
+    pub(super) fn path(&self) -> &KeyPath {
         &self.write.mutation.path
     }
 
     /// Whether the write has to find the versions that its session has seen.
-    pub fn has_demand(&self) -> bool {
+    pub(super) fn has_demand(&self) -> bool {
         self.write.terms.freshness.of_key().is_some()
     }
 
     /// How many replicas of the present set the level needs.
-    pub fn required(&self) -> u8 {
+    pub(super) fn required(&self) -> u8 {
         required_of(&self.set.write_quorums(self.level))
     }
 
     /// Whether the level is at least `quorum`.
-    pub fn needs_majority(&self) -> bool {
+    pub(super) fn needs_majority(&self) -> bool {
         self.required() >= majority(self.set.n())
     }
 
     /// The nodes that count for the write: a sloppy write has fallbacks in place of replicas that are down.
-    pub fn counted_set(&self, layout: &Layout) -> Cow<'_, ReplicaSet> {
+    pub(super) fn counted_set(&self, layout: &Layout) -> Cow<'_, ReplicaSet> {
         match self.is_sloppy {
             true => Cow::Owned(layout.with_stand_ins(&self.set)),
             false => Cow::Borrowed(&self.set),
@@ -410,23 +414,23 @@ impl PendingWrite {
     }
 
     /// Notes that the key is busy. Returns the end of the write's wait, which leaves it a quarter of its time.
-    pub fn note_busy_key(&mut self) -> Instant {
+    pub(super) fn note_busy_key(&mut self) -> Instant {
         let deadline = self.write.terms.deadline;
         let time_left = deadline.saturating_duration_since(Instant::now());
         *self.busy_until.get_or_insert(deadline - time_left / 4)
     }
 
-    pub fn set_waiting(&self, waits: bool) {
+    pub(super) fn set_waiting(&self, waits: bool) {
         self.waits_in_round.store(waits, Ordering::SeqCst);
     }
 
     /// Whether this node is the chosen minter.
-    pub fn is_minted_here(&self) -> bool {
+    pub(super) fn is_minted_here(&self) -> bool {
         self.search.minter == self.set.local
     }
 
     /// Tells the forwarding node to send the write again, alone.
-    pub fn send_back(mut self) {
+    pub(super) fn send_back(mut self) {
         debug_assert!(self.origin.is_forwarded(), "a client's write has no node to go back to");
         if let Some(client) = self.client.take() {
             drop(client.send(None));
@@ -434,7 +438,7 @@ impl PendingWrite {
     }
 
     /// Responds to the client, at most once. The write continues even if the client has disconnected.
-    pub fn answer(&mut self, outcome: WriteOutcome) {
+    pub(super) fn answer(&mut self, outcome: WriteOutcome) {
         if let Some(client) = self.client.take() {
             drop(client.send(Some(outcome)));
         }

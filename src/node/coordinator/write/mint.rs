@@ -378,7 +378,7 @@ impl Edit for WriteEdit<'_> {
 
 impl<'a> WriteEdit<'a> {
     /// The write, or the first write of a round of edits.
-    pub fn pending(&self) -> &'a PendingWrite {
+    pub(super) fn pending(&self) -> &'a PendingWrite {
         &self.writes[0]
     }
 
@@ -417,7 +417,7 @@ impl<'a> WriteEdit<'a> {
     }
 
     /// Reserves the memory for the copies of a large record. Returns the length of the new values.
-    pub fn reserve_memory(&mut self, here: &Record) -> Result<usize, MintError> {
+    pub(super) fn reserve_memory(&mut self, here: &Record) -> Result<usize, MintError> {
         let values = self.writes.iter().filter_map(|it| it.write.mutation.content.value());
         let bytes = values.clone().map(|value| value.body.len()).sum();
         let (held, room) = (
@@ -597,7 +597,7 @@ impl<'a> WriteEdit<'a> {
 
     /// The details for the error of a rejected write: the token of these versions, and the replicas that responded to
     /// the read.
-    pub fn rejection_details(&self, versions: &Summary) -> (String, Reached) {
+    pub(super) fn rejection_details(&self, versions: &Summary) -> (String, Reached) {
         let WriteBundle { coordinator, layout, .. } = self.bundle;
         let cover = token_cover_for_get(versions, coordinator.runtime.instruments.token_room());
         let key = coordinator.layout.token_key_of(layout);

@@ -38,7 +38,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 pub(super) use self::arrival::BusyKeys;
 pub(super) use self::bundle::WriteBundle;
 use self::bundle::{ExitReason, PendingWrite, WriteOrigin, unbegun};
-pub use self::bundle::{WriteOutcome, WriteRoute};
+pub(crate) use self::bundle::{WriteOutcome, WriteRoute};
 pub(super) use self::queue::KeyQueues;
 pub(super) use self::round::WriteRound;
 use crate::coordinator::Coordinator;
@@ -63,7 +63,7 @@ const USUAL_WRITES: usize = 16;
 
 impl Coordinator {
     /// Writes distinct keys for one client request.
-    pub async fn write_all(
+    pub(crate) async fn write_all(
         self: &Arc<Self>,
         writes: Vec<Write>,
     ) -> Vec<Result<WriteAnswer, OperationError>> {
@@ -78,7 +78,7 @@ impl Coordinator {
     }
 
     /// Writes keys that another node has forwarded in one message.
-    pub async fn write_forwarded(
+    pub(crate) async fn write_forwarded(
         self: &Arc<Self>,
         at: &StateStamp,
         writes: Vec<(Write, Option<Box<ProbedHeads>>)>,

@@ -27,7 +27,7 @@ pub(super) trait Round: Sized {
 }
 
 /// The queues of all keys with a write under way.
-pub struct KeyQueues<R> {
+pub(crate) struct KeyQueues<R> {
     queues: Arc<Mutex<Queues<R>>>,
 }
 
@@ -121,7 +121,7 @@ impl<R> Default for KeyQueues<R> {
 
 impl<R> Ticket<R> {
     /// Waits for the earlier rounds to end, but not beyond `until`.
-    pub async fn wait(&mut self, until: Instant) {
+    pub(super) async fn wait(&mut self, until: Instant) {
         if let Some(woken) = self.woken.take() {
             drop(timeout_at(until, woken).await);
         }
@@ -129,7 +129,7 @@ impl<R> Ticket<R> {
 
     /// Closes the round, and returns its writes. Later rounds wait for this one. `None` if an earlier round has taken
     /// the writes.
-    pub fn close(&self) -> Option<R> {
+    pub(super) fn close(&self) -> Option<R> {
         let mut queues = self.queues.as_ref()?.lock();
         let queue = queues.by_key.get_mut(&self.path)?;
         let round = queue.take(self.number)?;
@@ -138,7 +138,7 @@ impl<R> Ticket<R> {
     }
 
     /// Takes the writes of the first waiting round that `fits`, and ends that round's wait.
-    pub fn take_waiting(&self, fits: impl Fn(&R) -> bool) -> Option<R> {
+    pub(super) fn take_waiting(&self, fits: impl Fn(&R) -> bool) -> Option<R> {
         let mut queues = self.queues.as_ref()?.lock();
         let waiting = &mut queues.by_key.get_mut(&self.path)?.waiting;
         let at = waiting.iter().position(|it| fits(&it.round))?;

@@ -14,7 +14,7 @@ use starling_protocol::operation::{ExactFailure, OperationError};
 pub(super) struct EditSources(BTreeMap<u32, Bytes>);
 
 impl EditSources {
-    pub fn of(operations: &[KeyOperation]) -> Self {
+    pub(super) fn of(operations: &[KeyOperation]) -> Self {
         let mut sources = BTreeMap::new();
         for (place, operation) in (0..).zip(operations) {
             if let KeyAction::Edit { source, .. } = &operation.action {
@@ -25,7 +25,7 @@ impl EditSources {
     }
 
     /// Adds the notes of a transaction's outcome to the results of its operations.
-    pub async fn add_reports(
+    pub(super) async fn add_reports(
         &self,
         memory: &Memory,
         notes: &[(u32, FieldNote)],

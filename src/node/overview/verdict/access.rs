@@ -6,7 +6,7 @@ use crate::view::Severity;
 use starling_types::{AuthMode, NodeId};
 
 /// Reports the nodes whose `auth` is below that of another node.
-pub fn more_open(facts: &Facts) -> Option<Finding> {
+pub(super) fn more_open(facts: &Facts) -> Option<Finding> {
     let strictest = strictest(facts)?;
     let laxer = facts.auth.iter().filter(|(_, auth)| *auth < strictest);
     let laxer: Vec<NodeId> = laxer.map(|(node, _)| node.clone()).collect();
@@ -24,7 +24,7 @@ pub fn more_open(facts: &Facts) -> Option<Finding> {
 }
 
 /// Reports the members without credentials, in a cluster that enforces tokens.
-pub fn without_credentials(facts: &Facts) -> Option<Finding> {
+pub(super) fn without_credentials(facts: &Facts) -> Option<Finding> {
     let is_enforced = strictest(facts) == Some(AuthMode::Enforce);
     if !is_enforced || facts.nodes.len() < 2 || facts.without_credentials.is_empty() {
         return None;

@@ -10,7 +10,7 @@ const HOW: &str =
 const RENEW: &str = "starling cert node NAME --address HOST --force";
 
 /// Reports expired certificates, which already block connections.
-pub fn expired(facts: &Facts) -> Option<Finding> {
+pub(super) fn expired(facts: &Facts) -> Option<Finding> {
     let expired: Vec<NodeId> = facts.expired().cloned().collect();
     let act = match &expired[..] {
         [] => return None,
@@ -29,7 +29,7 @@ pub fn expired(facts: &Facts) -> Option<Finding> {
 }
 
 /// Reports the certificate that expires next.
-pub fn expires(facts: &Facts) -> Option<Finding> {
+pub(super) fn expires(facts: &Facts) -> Option<Finding> {
     let valid = facts.certificates.iter().filter(|(_, seconds)| *seconds > 0);
     let (node, seconds) = valid.min_by_key(|(_, seconds)| *seconds)?;
     let left = span(seconds.unsigned_abs());

@@ -15,7 +15,7 @@ impl GroupFacts {
 }
 
 /// Reports diverged copies: each may lack writes that another one has.
-pub fn disputed(facts: &Facts) -> Option<Finding> {
+pub(super) fn disputed(facts: &Facts) -> Option<Finding> {
     let GroupFacts { bucket, differing, offers, .. } =
         facts.groups.iter().find(|it| it.is_disputed())?;
     let act = format!("The copies of exact bucket {bucket} differ: choose one.");
@@ -49,7 +49,7 @@ pub fn disputed(facts: &Facts) -> Option<Finding> {
     Some(finding)
 }
 
-pub fn lost(facts: &Facts) -> Option<Finding> {
+pub(super) fn lost(facts: &Facts) -> Option<Finding> {
     let is_disputed =
         |bucket: &Bucket| facts.groups.iter().any(|it| it.bucket == *bucket && it.is_disputed());
     let mut lost = facts.exact.iter().filter(|(_, it)| *it == ExactTrouble::Lost);
@@ -81,7 +81,7 @@ fn do_not_serve(facts: &Facts) -> Option<String> {
 }
 
 /// Adds the buckets that don't serve to a finding about partitions without a quorum.
-pub fn name_unreached(finding: &mut Finding, facts: &Facts) {
+pub(super) fn name_unreached(finding: &mut Finding, facts: &Facts) {
     if let Some(named) = do_not_serve(facts).filter(|_| facts.copies.without_quorum > 0) {
         finding.why = format!("{} {named}.", finding.why);
     }
@@ -89,7 +89,7 @@ pub fn name_unreached(finding: &mut Finding, facts: &Facts) {
 
 /// Reports a Raft group whose voters are mostly down although every partition has a quorum. This happens if the group
 /// has not yet moved to its new replicas after a transition.
-pub fn without_majority(facts: &Facts) -> Option<Finding> {
+pub(super) fn without_majority(facts: &Facts) -> Option<Finding> {
     let group = waiting_for_nodes(facts).min_by_key(|group| group.has_all_writes);
     let group = group.filter(|_| facts.copies.without_quorum == 0)?;
     let names = list(&group.down, "and");
@@ -121,7 +121,7 @@ pub fn without_majority(facts: &Facts) -> Option<Finding> {
     ))
 }
 
-pub fn cut_apart(facts: &Facts) -> Option<Finding> {
+pub(super) fn cut_apart(facts: &Facts) -> Option<Finding> {
     let group = facts.groups.iter().find(|group| group.is_cut_apart)?;
     let act = format!("Exact bucket {} does not serve: check the network.", group.bucket);
     let links: Vec<String> =
@@ -133,7 +133,7 @@ pub fn cut_apart(facts: &Facts) -> Option<Finding> {
     Some(Finding::new(Severity::Bad, "exact-bucket-cut-apart", UNREACHED, act).because(why))
 }
 
-pub fn too_few_copies(facts: &Facts) -> Option<Finding> {
+pub(super) fn too_few_copies(facts: &Facts) -> Option<Finding> {
     let group = facts.groups.iter().find(|group| group.lacks_copies)?;
     let act = format!("Exact bucket {} is on too few nodes.", group.bucket);
     let why = "It has lost most of its copies. It serves reads, and takes writes again once other nodes have copied it.";
@@ -145,7 +145,7 @@ pub fn too_few_copies(facts: &Facts) -> Option<Finding> {
     })
 }
 
-pub fn unsettled(facts: &Facts) -> Option<Finding> {
+pub(super) fn unsettled(facts: &Facts) -> Option<Finding> {
     let is_reported = |bucket: &Bucket| {
         let has_worse = |it: &GroupFacts| it.is_disputed() || it.lacks_copies || !it.has_majority;
         facts.groups.iter().any(|it| it.bucket == *bucket && has_worse(it))

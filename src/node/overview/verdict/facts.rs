@@ -10,7 +10,7 @@ use starling_types::{AuthMode, Bucket, NodeId, SiteName, TokenId};
 
 /// The cluster as one node knows it. An empty or `None` field means that the situation does not apply.
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub(crate) struct Facts {
     /// The node that gives the verdict. While it joins, it is not among `nodes`.
     pub this: Option<NodeId>,
     /// The names of all nodes that hold data or vote, this node first.
@@ -119,7 +119,7 @@ pub struct Facts {
 
 /// The pull of a bucket from another site.
 #[derive(Clone, Debug)]
-pub struct PullFacts {
+pub(crate) struct PullFacts {
     pub site: SiteName,
     pub bucket: Bucket,
     pub note: PullNote,
@@ -128,7 +128,7 @@ pub struct PullFacts {
 
 /// An index that is not built on all nodes that are up.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnreadyIndex {
+pub(crate) struct UnreadyIndex {
     pub bucket: Bucket,
     pub index: DeclaredIndex,
     pub state: BuildState,
@@ -138,7 +138,7 @@ pub struct UnreadyIndex {
 
 /// A setting whose values differ between nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DifferingSetting {
+pub(crate) struct DifferingSetting {
     pub name: String,
     /// Each value with its nodes.
     pub values: BTreeMap<String, Vec<NodeId>>,
@@ -146,7 +146,7 @@ pub struct DifferingSetting {
 
 /// The group of an exact bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupFacts {
+pub(crate) struct GroupFacts {
     pub bucket: Bucket,
     /// Most of its voters run.
     pub has_majority: bool,
@@ -168,7 +168,7 @@ pub struct GroupFacts {
 
 /// A copy of an exact bucket that an operator can choose.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OfferedCopy {
+pub(crate) struct OfferedCopy {
     pub node: NodeId,
     pub revision: u64,
     pub keys: u64,
@@ -177,7 +177,7 @@ pub struct OfferedCopy {
 
 /// A token that expires soon.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ExpiringToken {
+pub(crate) struct ExpiringToken {
     pub id: TokenId,
     pub name: String,
     /// How long it is still valid.
@@ -188,7 +188,7 @@ pub struct ExpiringToken {
 
 /// A node that is down.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Away {
+pub(crate) struct Away {
     pub node: NodeId,
     /// The downtime, if known.
     pub seconds: Option<u64>,
@@ -196,7 +196,7 @@ pub struct Away {
 
 /// How many copies are live, over all tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CopiesLeft {
+pub(crate) struct CopiesLeft {
     /// The number of partitions, summed over all tables.
     pub partitions: u32,
     /// Partitions with too few live copies for a quorum.
@@ -214,7 +214,7 @@ pub struct CopiesLeft {
 
 /// A running transition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Change {
+pub(crate) struct Change {
     pub joining: Vec<NodeId>,
     pub leaving: Vec<NodeId>,
     /// The down nodes that the transition waits for.
@@ -231,7 +231,7 @@ pub struct Change {
 
 /// A node that has stepped aside.
 #[derive(Clone, Debug)]
-pub struct SickNode {
+pub(crate) struct SickNode {
     pub node: NodeId,
     pub resource: Resource,
     /// Its own delay and that of the others, if it has sent its status.
@@ -240,7 +240,7 @@ pub struct SickNode {
 
 /// The expired values of a bucket on one node.
 #[derive(Clone, Debug)]
-pub struct ExpiredBytes {
+pub(crate) struct ExpiredBytes {
     pub bucket: Bucket,
     pub bytes: u64,
     /// The other sites of the bucket.

@@ -7,7 +7,7 @@ use starling_protocol::index::BuildState;
 use starling_types::shell;
 
 /// Reports a failed unique index. Omits the conflicting keys, because every authenticated caller can read the verdict.
-pub fn failed(facts: &Facts) -> Option<Finding> {
+pub(super) fn failed(facts: &Facts) -> Option<Finding> {
     let UnreadyIndex { bucket, index, has_former, .. } =
         facts.indexes.iter().find(|it| matches!(it.state, BuildState::Failed(..)))?;
     let name = &index.name;
@@ -48,7 +48,7 @@ pub fn failed(facts: &Facts) -> Option<Finding> {
     )
 }
 
-pub fn building(facts: &Facts) -> Option<Finding> {
+pub(super) fn building(facts: &Facts) -> Option<Finding> {
     let describe = |UnreadyIndex { bucket, index, state, .. }: &UnreadyIndex| match state {
         BuildState::Building(percent) => {
             Some(format!("{} of bucket {bucket} ({percent} %)", index.name))

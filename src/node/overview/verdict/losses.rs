@@ -14,7 +14,7 @@ pub(super) const AT_RISK: &str = "Data is at risk.";
 pub(super) const NEWEST: &str =
     "Empty, rebuild or replace any of them before that: the newest writes may be only there.";
 
-pub fn not_ready(facts: &Facts) -> Option<Finding> {
+pub(super) fn not_ready(facts: &Facts) -> Option<Finding> {
     let why = facts.unready.clone()?;
     let act = format!("{} is starting: open another node.", facts.this());
     let finding = Finding::new(Severity::Unknown, "not-ready", "Not known.", act).because(why);
@@ -26,7 +26,7 @@ fn is_cut_off(facts: &Facts) -> bool {
     facts.copies.without_quorum > 0 && 2 * facts.down.len() >= facts.nodes.len()
 }
 
-pub fn cut_off(facts: &Facts) -> Option<Finding> {
+pub(super) fn cut_off(facts: &Facts) -> Option<Finding> {
     if !is_cut_off(facts) || facts.is_kept_apart() || facts.waits_for_starts() {
         return None;
     }
@@ -39,7 +39,7 @@ pub fn cut_off(facts: &Facts) -> Option<Finding> {
     Some(start(finding.advise("Open", open, None), "If not", facts))
 }
 
-pub fn no_quorum(facts: &Facts) -> Option<Finding> {
+pub(super) fn no_quorum(facts: &Facts) -> Option<Finding> {
     let is_explained = is_cut_off(facts) || facts.is_kept_apart() || facts.waits_for_starts();
     if facts.copies.without_quorum == 0 || is_explained {
         return None;
@@ -124,7 +124,7 @@ fn start(finding: Finding, label: &str, facts: &Facts) -> Finding {
     finding.advise(label, how, None).advise("Don't", NEWEST, None)
 }
 
-pub fn writes_blocked(facts: &Facts) -> Option<Finding> {
+pub(super) fn writes_blocked(facts: &Facts) -> Option<Finding> {
     let change = facts.change.as_ref().filter(|_| facts.copies.blocked > 0)?;
     let down: Vec<NodeId> = facts.down.iter().map(|away| away.node.clone()).collect();
     let named = [&change.waits_for, &change.joining, &down].into_iter().find(|ids| !ids.is_empty());
@@ -142,7 +142,7 @@ pub fn writes_blocked(facts: &Facts) -> Option<Finding> {
 }
 
 /// Too few disks take writes.
-pub fn disks_full(facts: &Facts) -> Option<Finding> {
+pub(super) fn disks_full(facts: &Facts) -> Option<Finding> {
     if facts.copies.unwritable == 0 {
         return None;
     }
@@ -169,7 +169,7 @@ pub fn disks_full(facts: &Facts) -> Option<Finding> {
     Some(name_expired(finding.because(why).advise("The disks", text, None), facts))
 }
 
-pub fn damaged_keys(facts: &Facts) -> Option<Finding> {
+pub(super) fn damaged_keys(facts: &Facts) -> Option<Finding> {
     let of = |act: String| Finding::new(Severity::Bad, "damaged-keys", AT_RISK, act);
     if facts.lost_keys > 0 {
         let has = if facts.lost_keys == 1 { "has" } else { "have" };
@@ -199,7 +199,7 @@ pub fn damaged_keys(facts: &Facts) -> Option<Finding> {
     Some(start(of(act).because(why), "Now", facts))
 }
 
-pub fn alarm(facts: &Facts) -> Option<Finding> {
+pub(super) fn alarm(facts: &Facts) -> Option<Finding> {
     if facts.alarms.is_empty() {
         return None;
     }

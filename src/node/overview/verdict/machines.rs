@@ -35,12 +35,12 @@ fn starting(facts: &Facts) -> Option<Finding> {
 }
 
 /// Reports starting nodes if they are the only reason that data is unreachable.
-pub fn quorum_is_starting(facts: &Facts) -> Option<Finding> {
+pub(super) fn quorum_is_starting(facts: &Facts) -> Option<Finding> {
     starting(facts).filter(|_| facts.waits_for_starts())
 }
 
 /// Reports starting nodes in all other cases.
-pub fn node_starting(facts: &Facts) -> Option<Finding> {
+pub(super) fn node_starting(facts: &Facts) -> Option<Finding> {
     starting(facts).filter(|_| !facts.waits_for_starts())
 }
 
@@ -64,7 +64,7 @@ fn symptom_of(SickNode { node, resource, delays }: &SickNode) -> String {
     format!("The {part} of {node} is slow: {own} {unit}, against {others} on other nodes.")
 }
 
-pub fn sick_node(facts: &Facts) -> Option<Finding> {
+pub(super) fn sick_node(facts: &Facts) -> Option<Finding> {
     let first = facts.sick.first()?;
     let nodes: Vec<NodeId> = facts.sick.iter().map(|sick| sick.node.clone()).collect();
     let (code, label, check) = match first.resource {
@@ -90,7 +90,7 @@ pub fn sick_node(facts: &Facts) -> Option<Finding> {
 }
 
 /// Reports the slow disks of nodes that have not stepped aside.
-pub fn slow_disk(facts: &Facts) -> Option<Finding> {
+pub(super) fn slow_disk(facts: &Facts) -> Option<Finding> {
     let mut slow = facts.slow_disks.clone();
     slow.retain(|(id, _)| !facts.is_sick(id));
     let (_, ms) = slow.iter().max_by_key(|(_, ms)| *ms)?;
@@ -105,7 +105,7 @@ pub fn slow_disk(facts: &Facts) -> Option<Finding> {
     Some(finding.advise("The disk", CHECK_DISK, None))
 }
 
-pub fn dead_link(facts: &Facts) -> Option<Finding> {
+pub(super) fn dead_link(facts: &Facts) -> Option<Finding> {
     let (one, other) = facts.dead_links.first()?;
     let act = format!("The link between {one} and {other} is dead: check the network.");
     let rest = facts
@@ -124,7 +124,7 @@ pub fn dead_link(facts: &Facts) -> Option<Finding> {
     Some(finding.because(why).advise("Look at", look, None))
 }
 
-pub fn wrong_clock(facts: &Facts) -> Option<Finding> {
+pub(super) fn wrong_clock(facts: &Facts) -> Option<Finding> {
     let (_, ms) = facts.wrong_clocks.iter().max_by_key(|(_, ms)| ms.unsigned_abs())?;
     let (by, way) = (milliseconds(ms.unsigned_abs()), if *ms > 0 { "ahead" } else { "behind" });
     let act = match &nodes_of(&facts.wrong_clocks)[..] {
@@ -148,7 +148,7 @@ pub fn wrong_clock(facts: &Facts) -> Option<Finding> {
 /// The most settings whose values a finding shows.
 const MAX_SHOWN_SETTINGS: usize = 4;
 
-pub fn settings_differ(facts: &Facts) -> Option<Finding> {
+pub(super) fn settings_differ(facts: &Facts) -> Option<Finding> {
     let settings = &facts.differing_settings;
     if settings.is_empty() {
         return None;
@@ -174,7 +174,7 @@ fn nodes_of<T>(all: &[(NodeId, T)]) -> Vec<NodeId> {
     all.iter().map(|(node, _)| node.clone()).collect()
 }
 
-pub fn long_work(facts: &Facts) -> Option<Finding> {
+pub(super) fn long_work(facts: &Facts) -> Option<Finding> {
     let ((id, work), others) = facts.long_work.split_first()?;
     let mut others: Vec<&NodeId> = others.iter().map(|(it, _)| it).filter(|it| *it != id).collect();
     others.dedup();

@@ -19,7 +19,7 @@ mod topology;
 mod troubles;
 mod words;
 
-pub use facts::{
+pub(super) use facts::{
     Away, Change, CopiesLeft, DifferingSetting, ExpiredBytes, ExpiringToken, Facts, GroupFacts,
     OfferedCopy, PullFacts, SickNode, UnreadyIndex,
 };
@@ -105,7 +105,7 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
 ];
 
 /// Computes the verdict from the facts.
-pub fn verdict(facts: &Facts) -> VerdictView {
+pub(super) fn verdict(facts: &Facts) -> VerdictView {
     let mut findings = SITUATIONS.iter().filter_map(|situation| situation(facts));
     let mut first = findings.next().unwrap_or_else(|| healthy(facts));
     topology::put_abort_first(&mut first.advice, facts);

@@ -4,7 +4,7 @@ use super::words::list;
 use super::{Facts, Finding};
 use crate::view::Severity;
 
-pub fn exceeded(facts: &Facts) -> Option<Finding> {
+pub(super) fn exceeded(facts: &Facts) -> Option<Finding> {
     let first = facts.over_quota.first()?;
     let act = match &facts.over_quota[..] {
         [_] => format!("Bucket {first} is over its quota: delete keys, or raise the quota."),

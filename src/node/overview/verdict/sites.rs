@@ -12,7 +12,7 @@ const MAY_DIFFER: &str = "Sites may differ.";
 
 const STATUS: &str = "starling site status";
 
-pub fn rolled_back(facts: &Facts) -> Option<Finding> {
+pub(super) fn rolled_back(facts: &Facts) -> Option<Finding> {
     let (who, place) = match facts.is_rolled_back {
         true => ("This site".to_owned(), "here".to_owned()),
         false => {
@@ -49,7 +49,7 @@ fn lag_ms(note: &PullNote) -> Option<u64> {
     note.behind_ms.or(note.copy_ms()).filter(|ms| *ms >= WARN_AFTER_MS)
 }
 
-pub fn stuck(facts: &Facts) -> Option<Finding> {
+pub(super) fn stuck(facts: &Facts) -> Option<Finding> {
     let troubled = running(facts).filter_map(|pull| Some((pull, pull.note.trouble.as_ref()?)));
     let stuck = troubled.filter(|(_, (_, age_ms))| *age_ms >= WARN_AFTER_MS);
     let (PullFacts { site, bucket, .. }, (trouble, age_ms)) =
@@ -94,7 +94,7 @@ pub fn stuck(facts: &Facts) -> Option<Finding> {
     )
 }
 
-pub fn behind(facts: &Facts) -> Option<Finding> {
+pub(super) fn behind(facts: &Facts) -> Option<Finding> {
     let flowing = running(facts).filter(|pull| !is_stuck(&pull.note));
     let PullFacts { site, bucket, note, .. } = flowing.max_by_key(|pull| lag_ms(&pull.note))?;
     let behind = span(lag_ms(note)? / 1_000);
@@ -116,7 +116,7 @@ pub fn behind(facts: &Facts) -> Option<Finding> {
 }
 
 /// Reports the other direction. If the other site does not respond, `stuck` reports that instead.
-pub fn not_pulled(facts: &Facts) -> Option<Finding> {
+pub(super) fn not_pulled(facts: &Facts) -> Option<Finding> {
     let reached = running(facts).filter(|pull| pull.link.is_pulled());
     let late = reached.filter_map(|pull| {
         let note = pull.link.reverse.as_ref()?;
@@ -143,7 +143,7 @@ pub fn not_pulled(facts: &Facts) -> Option<Finding> {
     ))
 }
 
-pub fn wrong_clock(facts: &Facts) -> Option<Finding> {
+pub(super) fn wrong_clock(facts: &Facts) -> Option<Finding> {
     // The node that has compared the clocks may be the one that is wrong.
     let pulls = facts.pulls.iter().filter(|_| facts.wrong_clocks.is_empty());
     let wrong = pulls.filter_map(|pull| Some((&pull.site, pull.link.wrong_clock_ms()?)));

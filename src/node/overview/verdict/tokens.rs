@@ -5,7 +5,7 @@ use super::{ExpiringToken, Facts, Finding};
 use crate::view::Severity;
 
 /// Reports the token that expires next.
-pub fn expires(facts: &Facts) -> Option<Finding> {
+pub(super) fn expires(facts: &Facts) -> Option<Finding> {
     let first = facts.expiring_tokens.iter().min_by_key(|token| token.seconds)?;
     let ExpiringToken { id, name, seconds, is_renewed } = first;
     let left = span(*seconds);

@@ -18,7 +18,7 @@ impl Change {
 }
 
 /// Replaces advice that would begin a transition while one runs: the cluster would refuse it.
-pub fn put_abort_first(advice: &mut Vec<AdviceView>, facts: &Facts) {
+pub(super) fn put_abort_first(advice: &mut Vec<AdviceView>, facts: &Facts) {
     let begins_transition = |advice: &AdviceView| {
         let command = advice.command.as_deref().unwrap_or_default();
         let gives_up = command.starts_with(GIVE_UP) && !command.contains("--replace");
@@ -49,7 +49,7 @@ pub fn put_abort_first(advice: &mut Vec<AdviceView>, facts: &Facts) {
     advice.retain(|advice| !begins_transition(advice));
 }
 
-pub fn stuck(facts: &Facts) -> Option<Finding> {
+pub(super) fn stuck(facts: &Facts) -> Option<Finding> {
     let change = facts.change.as_ref().filter(|change| !change.waits_for.is_empty())?;
     let names = list(&change.waits_for, "and");
     let id = change.waits_for.first()?;
@@ -83,7 +83,7 @@ pub fn stuck(facts: &Facts) -> Option<Finding> {
     })
 }
 
-pub fn node_filling(facts: &Facts) -> Option<Finding> {
+pub(super) fn node_filling(facts: &Facts) -> Option<Finding> {
     if facts.filling.is_empty() {
         return None;
     }
@@ -98,7 +98,7 @@ pub fn node_filling(facts: &Facts) -> Option<Finding> {
     Some(Finding::new(Severity::Warn, "node-filling", facts.data(), act).because(why.trim_end()))
 }
 
-pub fn running(facts: &Facts) -> Option<Finding> {
+pub(super) fn running(facts: &Facts) -> Option<Finding> {
     let change = facts.change.as_ref().filter(|change| change.waits_for.is_empty())?;
     let joining: Vec<_> =
         change.joining.iter().filter(|node| !facts.filling.contains(node)).cloned().collect();
@@ -115,7 +115,7 @@ pub fn running(facts: &Facts) -> Option<Finding> {
     Some(Finding::new(Severity::Info, "change-running", facts.data(), act).because(why))
 }
 
-pub fn dropping(facts: &Facts) -> Option<Finding> {
+pub(super) fn dropping(facts: &Facts) -> Option<Finding> {
     let bucket = facts.dropping.as_ref()?;
     let down: Vec<_> = facts.down.iter().map(|away| away.node.clone()).collect();
     let (severity, act) = match &down[..] {
@@ -144,7 +144,7 @@ fn progress(change: &Change) -> String {
     format!("{done} of {total} partitions are copied ({}){eta}.", size(change.bytes_moved))
 }
 
-pub fn candidate(facts: &Facts) -> Option<Finding> {
+pub(super) fn candidate(facts: &Facts) -> Option<Finding> {
     let names = list(&facts.candidates, "and");
     let finding = |act| Finding::new(Severity::Info, "candidate", facts.data(), act);
     let joins: Vec<String> = facts.candidates.iter().map(|id| format!("--join {id}")).collect();
@@ -164,7 +164,7 @@ pub fn candidate(facts: &Facts) -> Option<Finding> {
     }
 }
 
-pub fn suspect(facts: &Facts) -> Option<Finding> {
+pub(super) fn suspect(facts: &Facts) -> Option<Finding> {
     let count = facts.suspects.len();
     if count == 0 {
         return None;
@@ -175,7 +175,7 @@ pub fn suspect(facts: &Facts) -> Option<Finding> {
     Some(Finding::new(Severity::Info, "suspect", facts.data(), act).because(why))
 }
 
-pub fn catching_up(facts: &Facts) -> Option<Finding> {
+pub(super) fn catching_up(facts: &Facts) -> Option<Finding> {
     let mut nodes = facts.catching_up.clone();
     nodes.retain(|id| !facts.is_sick(id));
     let count = nodes.len();

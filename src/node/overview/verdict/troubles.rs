@@ -6,7 +6,7 @@ use super::{ExpiredBytes, Facts, Finding, TOO_FEW};
 use crate::view::Severity;
 use starling_types::NodeId;
 
-pub fn writes_refused(facts: &Facts) -> Option<Finding> {
+pub(super) fn writes_refused(facts: &Facts) -> Option<Finding> {
     let (nodes, what, text) = match (&facts.full[..], &facts.failing[..]) {
         ([], []) => return None,
         // `losses::disks_full` already reports this.
@@ -31,7 +31,7 @@ pub fn writes_refused(facts: &Facts) -> Option<Finding> {
 }
 
 /// Adds the expired values to the advice for a full disk.
-pub fn name_expired(finding: Finding, facts: &Facts) -> Finding {
+pub(super) fn name_expired(finding: Finding, facts: &Facts) -> Finding {
     let Some(expired) = facts.expired.as_ref().filter(|_| !facts.full.is_empty()) else {
         return finding;
     };
@@ -70,7 +70,7 @@ pub fn name_expired(finding: Finding, facts: &Facts) -> Finding {
     finding.advise("Expired values", &text, Some(format!("starling bucket clear {bucket}")))
 }
 
-pub fn history_stopped(facts: &Facts) -> Option<Finding> {
+pub(super) fn history_stopped(facts: &Facts) -> Option<Finding> {
     let history = facts.history.as_ref().filter(|history| !history.stopped.is_empty())?;
     let act = format!(
         "The history of {} has stopped: see whether its recorder runs.",
@@ -89,7 +89,7 @@ pub fn history_stopped(facts: &Facts) -> Option<Finding> {
     ))
 }
 
-pub fn node_down(facts: &Facts) -> Option<Finding> {
+pub(super) fn node_down(facts: &Facts) -> Option<Finding> {
     let mut down = facts.stopped();
     down.retain(|id| {
         !facts.restored.contains(id) && facts.moved.iter().all(|(moved, _)| moved != id)
@@ -122,7 +122,7 @@ pub fn node_down(facts: &Facts) -> Option<Finding> {
 }
 
 /// Reports a node that has a new address, but is unreachable there.
-pub fn node_moved(facts: &Facts) -> Option<Finding> {
+pub(super) fn node_moved(facts: &Facts) -> Option<Finding> {
     let (id, address) = facts.moved.first()?;
     let act = format!("{id} runs at {address}, and is not reached there: check the network.");
     let why = format!(
@@ -140,7 +140,7 @@ pub fn node_moved(facts: &Facts) -> Option<Finding> {
 }
 
 /// A node that was started from a snapshot, and waits for the others.
-pub fn node_restored(facts: &Facts) -> Option<Finding> {
+pub(super) fn node_restored(facts: &Facts) -> Option<Finding> {
     let id = facts.restored.first()?;
     let act = format!("{id} runs on an older copy of its data: keep all other nodes running.");
     let why = format!(
@@ -155,7 +155,7 @@ pub fn node_restored(facts: &Facts) -> Option<Finding> {
 }
 
 /// A process that was started with the name of a node that runs.
-pub fn same_name(facts: &Facts) -> Option<Finding> {
+pub(super) fn same_name(facts: &Facts) -> Option<Finding> {
     let id = facts.namesakes.first()?;
     let act = format!("A second node calls itself {id}: start it with an --id of its own.");
     let finding = Finding::new(Severity::Warn, "same-name", facts.data(), act);
@@ -177,7 +177,7 @@ pub(super) fn take_back(emptied: &[NodeId], more: &str) -> String {
 }
 
 /// Reports nodes whose data is gone, so that a restart does not help.
-pub fn node_lost(facts: &Facts) -> Option<Finding> {
+pub(super) fn node_lost(facts: &Facts) -> Option<Finding> {
     let of = |act: String| Finding::new(Severity::Warn, "node-lost", facts.data(), act);
     if let Some(id) = &facts.to_rebuild {
         let why = format!(
@@ -221,7 +221,7 @@ pub fn node_lost(facts: &Facts) -> Option<Finding> {
     Some(of(act).because(why).advise("Do", REFILLED, Some(command)))
 }
 
-pub fn too_few_nodes(facts: &Facts) -> Option<Finding> {
+pub(super) fn too_few_nodes(facts: &Facts) -> Option<Finding> {
     if facts.nodes_lacking == 0 {
         return None;
     }
@@ -239,7 +239,7 @@ pub fn too_few_nodes(facts: &Facts) -> Option<Finding> {
     Some(finding.advise("How", how, command))
 }
 
-pub fn repairing(facts: &Facts) -> Option<Finding> {
+pub(super) fn repairing(facts: &Facts) -> Option<Finding> {
     let (id, work) = facts.repairs.first()?;
     let why = "Until that ends, some writes have only the copies that their consistency level required. Requests are \
                still served.";
@@ -249,7 +249,7 @@ pub fn repairing(facts: &Facts) -> Option<Finding> {
     Some(finding.because(why).advise("Wait", "It ends when all copies are equal.", command))
 }
 
-pub fn not_compared(facts: &Facts) -> Option<Finding> {
+pub(super) fn not_compared(facts: &Facts) -> Option<Finding> {
     let (one, other) = facts.uncompared.first()?;
     let act = format!("{one} can't compare with {other}.");
     let more = match facts.uncompared.len() - 1 {
@@ -270,7 +270,7 @@ pub fn not_compared(facts: &Facts) -> Option<Finding> {
     ))
 }
 
-pub fn overloaded(facts: &Facts) -> Option<Finding> {
+pub(super) fn overloaded(facts: &Facts) -> Option<Finding> {
     let nodes = &facts.overloaded;
     if nodes.is_empty() {
         return None;

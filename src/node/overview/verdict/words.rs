@@ -8,7 +8,7 @@ pub(super) use crate::view::span;
 const MAX_NAMES: usize = 4;
 
 /// `a`, `a and b`, `a, b and c`, `a, b, c and 9 others`.
-pub fn list(nodes: &[impl Display], last: &str) -> String {
+pub(super) fn list(nodes: &[impl Display], last: &str) -> String {
     let mut names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     if names.len() > MAX_NAMES {
         let others = names.len() - (MAX_NAMES - 1);
@@ -23,22 +23,22 @@ pub fn list(nodes: &[impl Display], last: &str) -> String {
 }
 
 /// `is` for one, `are` for several.
-pub const fn are(count: usize) -> &'static str {
+pub(super) const fn are(count: usize) -> &'static str {
     if count == 1 { "is" } else { "are" }
 }
 
 /// A number with its noun.
-pub fn count(number: u64, noun: &str) -> String {
+pub(super) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 /// Like `span`, for a duration that may be under two seconds.
-pub fn milliseconds(ms: u64) -> String {
+pub(super) fn milliseconds(ms: u64) -> String {
     if ms < 2_000 { format!("{ms} ms") } else { span(ms.saturating_add(500) / 1_000) }
 }
 
 /// A size, in the one unit that fits best.
-pub fn size(bytes: u64) -> String {
+pub(super) fn size(bytes: u64) -> String {
     const UNITS: [(&str, u32); 4] = [("TB", 12), ("GB", 9), ("MB", 6), ("kB", 3)];
     let fits = UNITS.iter().find(|(_, power)| bytes >= 10_u64.pow(*power));
     match fits {

@@ -81,7 +81,7 @@ impl Identity for Swimmer {
 
 /// The data that a node announces about itself through SWIM.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Announcement {
+pub(crate) struct Announcement {
     pub address: PeerAddress,
     pub http: String,
     pub software: String,
@@ -89,7 +89,7 @@ pub struct Announcement {
 
 /// When the failure detector's view of a node last changed.
 #[derive(Clone, Copy, Debug)]
-pub struct Changed {
+pub(crate) struct Changed {
     pub at: Instant,
     /// In ms since 1970.
     pub wall_ms: u64,
@@ -97,7 +97,7 @@ pub struct Changed {
 
 /// The node's side of the membership task.
 #[derive(Debug)]
-pub struct Membership {
+pub(crate) struct Membership {
     inbox: mpsc::Sender<Gossip>,
     outlet: Mutex<Option<mpsc::Receiver<Gossip>>>,
     announcements: Mutex<BTreeMap<NodeId, Announcement>>,
@@ -105,25 +105,25 @@ pub struct Membership {
 }
 
 impl Membership {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let (inbox, outlet) = mpsc::channel(INBOX);
         let (announcements, changed) = (Mutex::default(), Mutex::default());
         Self { inbox, outlet: Mutex::new(Some(outlet)), announcements, changed }
     }
 
     /// Takes a SWIM message from a peer.
-    pub fn receive(&self, message: Gossip) {
+    pub(crate) fn receive(&self, message: Gossip) {
         // The message is dropped if the inbox is full.
         drop(self.inbox.try_send(message));
     }
 
     /// A node's announcement, if one has arrived.
-    pub fn announcement_of(&self, node: &NodeId) -> Option<Announcement> {
+    pub(crate) fn announcement_of(&self, node: &NodeId) -> Option<Announcement> {
         self.announcements.lock().get(node).cloned()
     }
 
     /// When a peer's state last changed; `None` if not since this node started.
-    pub fn since(&self, peer: &Peer) -> Option<Changed> {
+    pub(crate) fn since(&self, peer: &Peer) -> Option<Changed> {
         self.changed.lock().get(&(peer.id.clone(), peer.incarnation)).copied()
     }
 }
@@ -187,7 +187,7 @@ struct Swim {
 
 impl Peers {
     /// Begins to watch the peers.
-    pub fn begin_membership(self: &Arc<Self>) {
+    pub(crate) fn begin_membership(self: &Arc<Self>) {
         let outlet = self.membership.outlet.lock().take();
         let layout = self.layout.get().expect("membership begins in a layout");
         let me = Swimmer {

@@ -45,7 +45,7 @@ pub(super) struct Lateness {
 }
 
 impl Lateness {
-    pub fn note(&mut self, late: Duration, probe_timeout: Duration, nodes: usize) {
+    pub(super) fn note(&mut self, late: Duration, probe_timeout: Duration, nodes: usize) {
         if late >= probe_timeout {
             self.stalled_at = Some(Instant::now());
         }
@@ -57,7 +57,7 @@ impl Lateness {
     }
 
     /// The factor by which timers are prolonged. A round trip takes several turns on both processors.
-    pub fn stretch(&self, probe_timeout: Duration) -> f64 {
+    pub(super) fn stretch(&self, probe_timeout: Duration) -> f64 {
         (MOST_STRETCH * self.late.div_duration_f64(probe_timeout)).max(1.0)
     }
 }
@@ -75,7 +75,7 @@ pub(super) struct Suspicion {
 }
 
 impl Suspicion {
-    pub fn begin(peers: &Arc<Peers>, peer: &Arc<Peer>, nodes: usize, stretch: f64) -> Self {
+    pub(super) fn begin(peers: &Arc<Peers>, peer: &Arc<Peer>, nodes: usize, stretch: f64) -> Self {
         let period = for_size(peers.runtime.settings.membership.suspicion, nodes);
         let (peer, begun, has_responded) = (Arc::clone(peer), Instant::now(), Arc::default());
         let suspicion = Self { peer, period, begun, periods: 1, stretch, has_responded };
@@ -101,7 +101,7 @@ impl Suspicion {
 
     /// Decides on the peer when the timer has fired, `late` after its time. Returns how much longer the peer stays
     /// suspected, or `None` to declare it down.
-    pub fn respite(
+    pub(super) fn respite(
         &mut self,
         peers: &Arc<Peers>,
         late: Duration,

@@ -22,7 +22,7 @@ use starling_storage::schema::FeedRows;
 use starling_storage::{Batch, CommitError, Entries, KeyRange, ReadError, Space, Syncing, frame};
 use starling_types::{Bucket, Level, VnodeId};
 
-pub struct Feeds {
+pub(crate) struct Feeds {
     pub(super) common: Arc<CommonState>,
     table: Mutex<FeedTable>,
     /// The stamps of batches that have failed, but may still become visible.
@@ -40,7 +40,7 @@ struct FeedTable {
 
 impl Feeds {
     /// Loads each stored feed's vnode limits and scan progress.
-    pub async fn load(runtime: &Runtime, disk: &Disk) -> Result<Self, ReadError> {
+    pub(crate) async fn load(runtime: &Runtime, disk: &Disk) -> Result<Self, ReadError> {
         let counts_on = runtime.instruments.has(PlantedBug::StampsCountedOn);
         let start = if counts_on { 1 } else { runtime.opened.boot.this.number.get() };
         let mut stored = BTreeMap::new();
@@ -141,7 +141,7 @@ impl Feeds {
 
     /// Adds the feed updates for a new layout to the batch. `fresh` are the vnodes that begin to receive data. The
     /// caller must block all record changes.
-    pub fn adopt(
+    pub(crate) fn adopt(
         &self,
         batch: &mut Batch,
         layout: &Layout,
@@ -187,7 +187,7 @@ impl Feeds {
 
     /// Restarts all feeds in vnodes that are emptied and filled again, as part of `batch`. The caller must block all
     /// record changes.
-    pub fn renew(&self, batch: &mut Batch, vnodes: &[VnodeId]) {
+    pub(crate) fn renew(&self, batch: &mut Batch, vnodes: &[VnodeId]) {
         let all = if vnodes.is_empty() { Vec::new() } else { self.all() };
         // The limit has to lie after all stamps that a feed has drawn, and before all that it will draw.
         let Some(greatest) = all.iter().map(|feed| feed.state.borrow().count).max() else { return };
@@ -213,7 +213,7 @@ fn loaded(rows: FeedRows, found: &[Entries]) -> (FeedState, ChangeStamp) {
 
 impl Replica {
     /// Empties all feeds, after one of their data files was damaged.
-    pub async fn empty_feeds(&self) -> Result<(), CommitError> {
+    pub(crate) async fn empty_feeds(&self) -> Result<(), CommitError> {
         const BEHIND_ALL: &[u8] = &[u8::MAX; 9];
         let _gate = self.locks.close_gate().await;
         let layout = self.layout.get().expect("a node with change lists has a layout");

@@ -25,7 +25,7 @@ use starling_storage::{ReadError, ScanLimit, Space, frame};
 use starling_types::{Bucket, KeyPath};
 
 /// A long-polling call gets its response this long before its deadline.
-pub const ANSWER_MARGIN: Duration = Duration::from_secs(2);
+pub(crate) const ANSWER_MARGIN: Duration = Duration::from_secs(2);
 
 /// How long a request waits for uncommitted batches. Other replicas' feeds may already have those changes. Without the
 /// wait, a reader would get each change now from those replicas, and later again from this one.
@@ -36,7 +36,7 @@ const LOOKED_AT: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 
 impl Replica {
     /// Handles a change feed request in the cluster state `at`.
-    pub async fn answer_changes(
+    pub(crate) async fn answer_changes(
         self: &Arc<Self>,
         at: &StateStamp,
         ask: ChangesAsk,

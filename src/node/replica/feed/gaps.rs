@@ -29,12 +29,12 @@ pub(super) struct Gaps {
 }
 
 impl Gaps {
-    pub fn new(rows: FeedRows) -> Self {
+    pub(super) fn new(rows: FeedRows) -> Self {
         Self { rows, limits: BTreeMap::new(), unlisted: BTreeSet::new(), restarts: 0 }
     }
 
     /// Takes over the stored limit rows and scan rows. Returns the vnodes that are marked as [`SCANNED`].
-    pub fn load(&mut self, limits: &Entries, scans: &Entries) -> BTreeSet<VnodeId> {
+    pub(super) fn load(&mut self, limits: &Entries, scans: &Entries) -> BTreeSet<VnodeId> {
         // The greatest limit of a vnode comes last.
         self.limits.extend(limits.iter().filter_map(|(row, _)| FeedRows::parse_limit(row)));
         let vnodes = |is_scanned: bool| {
@@ -45,15 +45,18 @@ impl Gaps {
         vnodes(true)
     }
 
-    pub fn limit(&self, vnode: VnodeId) -> ChangeStamp {
+    pub(super) fn limit(&self, vnode: VnodeId) -> ChangeStamp {
         self.limits.get(&vnode).copied().unwrap_or_default()
     }
 
-    pub fn limits_after(&self, after: ChangeStamp) -> impl Iterator<Item = (VnodeId, ChangeStamp)> {
+    pub(super) fn limits_after(
+        &self,
+        after: ChangeStamp,
+    ) -> impl Iterator<Item = (VnodeId, ChangeStamp)> {
         self.limits.iter().map(|(vnode, limit)| (*vnode, *limit)).filter(move |it| it.1 > after)
     }
 
-    pub fn raise_limit(&mut self, batch: &mut Batch, vnode: VnodeId, stamp: ChangeStamp) {
+    pub(super) fn raise_limit(&mut self, batch: &mut Batch, vnode: VnodeId, stamp: ChangeStamp) {
         let limit = self.limits.entry(vnode).or_default();
         let before = std::mem::replace(limit, stamp.max(*limit));
         // Write the limit even if it is already in memory: the batch that raised it may have failed.
@@ -63,14 +66,14 @@ impl Gaps {
         }
     }
 
-    pub fn list_again(&mut self, batch: &mut Batch, vnode: VnodeId) {
+    pub(super) fn list_again(&mut self, batch: &mut Batch, vnode: VnodeId) {
         batch.put(Space::Changes, self.rows.scan(vnode), UNLISTED);
         self.unlisted.insert(vnode);
         self.restarts += 1;
     }
 
     /// Declares the vnodes' entries incomplete up to `stamp`, and schedules new entries for all their records.
-    pub fn renew(&mut self, batch: &mut Batch, vnodes: &[VnodeId], stamp: ChangeStamp) {
+    pub(super) fn renew(&mut self, batch: &mut Batch, vnodes: &[VnodeId], stamp: ChangeStamp) {
         for vnode in vnodes {
             self.raise_limit(batch, *vnode, stamp);
             self.list_again(batch, *vnode);
@@ -78,7 +81,7 @@ impl Gaps {
     }
 
     /// Stores that a vnode is listed again. Remove it from `unlisted` once the batch is committed.
-    pub fn end_listing(&self, batch: &mut Batch, vnode: VnodeId) {
+    pub(super) fn end_listing(&self, batch: &mut Batch, vnode: VnodeId) {
         batch.delete(Space::Changes, self.rows.scan(vnode));
     }
 }

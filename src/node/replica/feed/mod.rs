@@ -27,12 +27,12 @@ use starling_storage::Batch;
 use starling_storage::schema::FeedRows;
 use starling_types::{Bucket, Key, KeyPath, VnodeId};
 
-pub use all::Feeds;
-pub use answers::ANSWER_MARGIN;
-pub use upkeep::FeedUpkeep;
+pub(crate) use all::Feeds;
+pub(crate) use answers::ANSWER_MARGIN;
+pub(crate) use upkeep::FeedUpkeep;
 
 /// One bucket's change feed on this node.
-pub struct Feed {
+pub(crate) struct Feed {
     bucket: Bucket,
     rows: FeedRows,
     /// The feed began after this stamp. Common limits up to it don't apply, because the feed had no entries to lose.

@@ -85,7 +85,7 @@ pub(in crate::replica) struct EntryMoves(Vec<EntryMove>);
 
 impl EntryMoves {
     /// Adds an update. If `may_repeat` is set, it replaces any earlier update of the same key in this batch.
-    pub fn push(&mut self, next: EntryMove, may_repeat: bool) {
+    pub(crate) fn push(&mut self, next: EntryMove, may_repeat: bool) {
         let is_same = |earlier: &&mut EntryMove| {
             Arc::ptr_eq(&earlier.feed, &next.feed)
                 && (earlier.vnode, &earlier.key) == (next.vnode, &next.key)
@@ -97,7 +97,7 @@ impl EntryMoves {
     }
 
     /// Allocates the stamps, and adds the rows to the batch. Keep the result until the batch has ended.
-    pub fn add_to(mut self, batch: &mut Batch) -> Vec<OpenStamps> {
+    pub(crate) fn add_to(mut self, batch: &mut Batch) -> Vec<OpenStamps> {
         self.0.sort_by_key(|one| one.feed.rows.0);
         let of_feed = |moves: &[EntryMove]| {
             let feed = Arc::clone(&moves[0].feed);

@@ -51,7 +51,7 @@ struct Relisting {
 
 impl FeedScans {
     /// Schedules the scans that a feed needs.
-    pub fn note(&mut self, feed: &Feed) {
+    pub(super) fn note(&mut self, feed: &Feed) {
         let state = feed.state.borrow();
         self.unlisted.extend((!state.gaps.unlisted.is_empty()).then_some(feed.rows.0));
         self.unscanned.extend(state.unscanned_except.is_some().then_some(feed.rows.0));

@@ -61,7 +61,7 @@ impl ExpiryTimers {
     }
 }
 
-pub struct FeedUpkeep {
+pub(crate) struct FeedUpkeep {
     pub(super) replica: Arc<Replica>,
     /// The feeds to look at. It is filled again only when it is empty, so that no feed starves.
     visits: BTreeSet<FeedId>,
@@ -93,7 +93,7 @@ impl Recurring for FeedUpkeep {
 }
 
 impl FeedUpkeep {
-    pub fn new(replica: &Arc<Replica>) -> Self {
+    pub(crate) fn new(replica: &Arc<Replica>) -> Self {
         Self {
             replica: Arc::clone(replica),
             visits: BTreeSet::new(),

@@ -10,7 +10,7 @@ use crate::layout::Place;
 use crate::runtime::watched::Watched;
 
 #[derive(Debug, Default)]
-pub struct KeyWaiters {
+pub(crate) struct KeyWaiters {
     /// Lets writes skip the lock while there are no waiters.
     count: AtomicUsize,
     keys: Mutex<BTreeMap<Bytes, AwaitedKey>>,
@@ -42,7 +42,7 @@ impl KeyWaiters {
     }
 
     /// Wakes the waiters of a record whose batch has ended.
-    pub fn wake(&self, place: &Place) {
+    pub(crate) fn wake(&self, place: &Place) {
         if self.count.load(Ordering::SeqCst) > 0
             && let Some(awaited) = self.keys.lock().get(place.key())
         {

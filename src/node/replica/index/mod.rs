@@ -27,7 +27,7 @@ use starling_storage::{Batch, CommitError, KeyRange, ReadError, Space, Syncing, 
 use starling_types::Bucket;
 
 pub(super) use rows::{ChangedRows, RowBudget};
-pub use upkeep::IndexUpkeep;
+pub(crate) use upkeep::IndexUpkeep;
 
 /// The format of the values in `Space::Index`.
 const FORMAT: u8 = 1;
@@ -40,7 +40,7 @@ const FIRST_RECORD: NextRecord = Some(Bytes::new());
 
 /// The state of this node's indexes.
 #[derive(Default)]
-pub struct Indexes {
+pub(crate) struct Indexes {
     state: Mutex<IndexesState>,
     /// Wakes the upkeep.
     due: Notify,
@@ -68,7 +68,7 @@ struct IndexesState {
 
 impl Indexes {
     /// Reads the progress of all indexes on disk.
-    pub async fn load(disk: &Disk) -> Result<Self, ReadError> {
+    pub(crate) async fn load(disk: &Disk) -> Result<Self, ReadError> {
         let mut state = IndexesState::default();
         let mut cursor = disk.store.cursor(Space::Index, KeyRange::all());
         loop {
@@ -139,7 +139,7 @@ impl Indexes {
 
     /// Requests a sweep, because `batch` removes records but leaves their index rows. The caller must block all record
     /// changes.
-    pub fn sweep_after(&self, batch: &mut Batch) {
+    pub(crate) fn sweep_after(&self, batch: &mut Batch) {
         if self.sweep_marked() {
             Self::mark_for_sweep(batch);
         }
@@ -158,7 +158,7 @@ impl Indexes {
     }
 
     /// Requests a sweep. Returns false if there is no index.
-    pub fn sweep_soon(&self) -> bool {
+    pub(crate) fn sweep_soon(&self) -> bool {
         let mut state = self.state.lock();
         if state.builds.is_empty() {
             return false;
@@ -169,7 +169,7 @@ impl Indexes {
     }
 
     /// The states of the indexes of ordinary buckets. A bucket is left out if all its indexes are built.
-    pub fn reports(&self, layout: &Layout) -> Vec<BuildReport> {
+    pub(crate) fn reports(&self, layout: &Layout) -> Vec<BuildReport> {
         let features = &layout.state.features;
         let buckets: BTreeSet<Bucket> = {
             let state = self.state.lock();
@@ -225,7 +225,7 @@ fn percent_before(record_key: &[u8], layout: &Layout, bucket: &Bucket) -> u8 {
 
 impl Replica {
     /// Empties all indexes, because some of their rows are damaged or lost. Then they are built again.
-    pub async fn empty_indexes(&self) -> Result<(), CommitError> {
+    pub(crate) async fn empty_indexes(&self) -> Result<(), CommitError> {
         const BEHIND_ALL: &[u8] = &[u8::MAX; 9];
         self.indexes.state.lock().is_damaged = true;
         let mut batch = Batch::default();

@@ -33,12 +33,12 @@ pub(in crate::replica) struct RowBudget {
 
 impl RowBudget {
     /// The budget of a batch with this many records.
-    pub fn new(records: usize) -> Self {
+    pub(crate) fn new(records: usize) -> Self {
         Self { free_bytes: SMALL_BYTES + FREE_BYTES_PER_RECORD * records, share: None }
     }
 
     /// Whether the batch has to end before the next record. It must not wait for a second share while it holds one.
-    pub const fn is_spent(&self) -> bool {
+    pub(crate) const fn is_spent(&self) -> bool {
         self.share.is_some()
     }
 }
@@ -79,7 +79,7 @@ impl Replica {
 impl IndexedKey<'_> {
     /// The values that have rows. A record that an earlier layout left in the wrong partition has none, because its rows
     /// would collide with those of the key's real record.
-    pub async fn values_of(&self, record: &Record) -> Vec<IndexedValue> {
+    pub(super) async fn values_of(&self, record: &Record) -> Vec<IndexedValue> {
         let (state, Place { path, vnode, .. }) = (&self.layout.state, self.place);
         if record.versions().is_empty() || state.vnode_of(path).partition != vnode.partition {
             return Vec::new();
@@ -90,7 +90,7 @@ impl IndexedKey<'_> {
     }
 
     /// The terms of these values; `None` if they have too many rows for one batch.
-    pub fn terms_of(&self, values: &[IndexedValue]) -> Option<RecordTerms> {
+    pub(super) fn terms_of(&self, values: &[IndexedValue]) -> Option<RecordTerms> {
         let mut terms = RecordTerms::new(&self.place.path.key);
         for value in values {
             terms.add(value, self.indexes);
@@ -105,7 +105,7 @@ impl IndexedKey<'_> {
     ///
     /// Unchanged rows are written again, because an earlier batch that was reported as failed may delete them. A
     /// restart may replay that batch and then this one, which would leave the record without those rows.
-    pub async fn change(
+    pub(super) async fn change(
         &self,
         [old, new]: [Vec<IndexedValue>; 2],
         budget: &mut RowBudget,

@@ -21,7 +21,7 @@ const EXPIRY_MARGIN_MS: u64 = 60_000;
 
 impl Replica {
     /// Reads up to `limit` index positions from the start of a range, for a read that counts towards a quorum.
-    pub async fn index_rows(
+    pub(crate) async fn index_rows(
         &self,
         at: &StateStamp,
         bucket: &Bucket,

@@ -31,7 +31,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// How many bytes of records a sweep reads in a second at most.
 const SWEEP_BYTES_PER_SECOND: u64 = 16 << 20;
 
-pub struct IndexUpkeep {
+pub(crate) struct IndexUpkeep {
     replica: Arc<Replica>,
     /// The cluster state of the last round.
     seen: Option<StateStamp>,
@@ -89,7 +89,7 @@ impl Recurring for IndexUpkeep {
 }
 
 impl IndexUpkeep {
-    pub fn new(replica: &Arc<Replica>) -> Self {
+    pub(crate) fn new(replica: &Arc<Replica>) -> Self {
         let replica = Arc::clone(replica);
         Self { replica, seen: None, again_after: None, sweeps_done: 0, sweep: None }
     }

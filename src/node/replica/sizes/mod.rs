@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 pub(super) use self::stored_bytes::StoredBytes;
-pub use self::upkeep::SizeUpkeep;
+pub(crate) use self::upkeep::SizeUpkeep;
 use crate::layout::Place;
 use starling_types::{Bucket, VnodeId};
 
@@ -34,7 +34,7 @@ impl SizeChange {
 }
 
 #[derive(Debug, Default)]
-pub struct Sizes {
+pub(crate) struct Sizes {
     /// False while no bucket has a quota. Then changes take no lock here.
     is_used: AtomicBool,
     table: Mutex<SizeTable>,
@@ -86,7 +86,7 @@ impl SizeScan {
 
 impl Sizes {
     /// The size of each bucket in some vnodes; `None` unless the bucket and all these vnodes are measured.
-    pub fn sums(
+    pub(crate) fn sums(
         &self,
         buckets: &[Bucket],
         vnodes: &BTreeSet<VnodeId>,

@@ -32,7 +32,7 @@ fn counts_until_ms(head: &VersionHead) -> u64 {
 
 impl StoredBytes {
     /// The lengths of a record's values. The key counts as long as any of them does.
-    pub fn of(key: &Key, record: &Record) -> Self {
+    pub(crate) fn of(key: &Key, record: &Record) -> Self {
         let (mut size, mut last_ms) = (Self::default(), None);
         for version in record.versions().iter().filter(|it| !it.head().is_deletion()) {
             let Some(value) = version.value() else { continue };
@@ -47,7 +47,7 @@ impl StoredBytes {
     }
 
     /// All bytes, whether they still count or not.
-    pub fn total(&self) -> u64 {
+    pub(crate) fn total(&self) -> u64 {
         self.at(0)
     }
 

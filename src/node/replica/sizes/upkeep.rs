@@ -36,7 +36,7 @@ const TIDY_EVERY: Duration = Duration::from_secs(60);
 /// How many buckets are tidied at once.
 const TIDIED_AT_ONCE: usize = 64;
 
-pub struct SizeUpkeep {
+pub(crate) struct SizeUpkeep {
     replica: Arc<Replica>,
     seen: Option<Arc<Layout>>,
     tidy_at: Instant,
@@ -88,7 +88,7 @@ impl Recurring for SizeUpkeep {
 }
 
 impl SizeUpkeep {
-    pub fn new(replica: &Arc<Replica>) -> Self {
+    pub(crate) fn new(replica: &Arc<Replica>) -> Self {
         Self { replica: Arc::clone(replica), seen: None, tidy_at: Instant::now(), retry_at: None }
     }
 

@@ -21,11 +21,11 @@ use starling_storage::{Batch, KeyRange, Page, ReadError, ScanLimit, Space, Synci
 use starling_types::{KeyPath, Order, VnodeId};
 
 /// Keys with their digests.
-pub type Digests = Vec<(KeyPath, u64)>;
+pub(crate) type Digests = Vec<(KeyPath, u64)>;
 
 /// One page of the digests in some leaves.
 #[derive(Default)]
-pub struct LeafPage {
+pub(crate) struct LeafPage {
     /// The first leaves, which fit into the page.
     pub whole: Vec<Digests>,
     /// The beginning of the next leaf, and the encoded path at which that leaf goes on.
@@ -34,7 +34,13 @@ pub struct LeafPage {
 
 impl Trees {
     /// Adds to a batch the changes of a record's index entries.
-    pub fn add_change(&self, batch: &mut Batch, place: &Place, shape: Shape, it: TreeEntryChange) {
+    pub(crate) fn add_change(
+        &self,
+        batch: &mut Batch,
+        place: &Place,
+        shape: Shape,
+        it: TreeEntryChange,
+    ) {
         let TreeEntryChange { before, after } = it;
         if before.in_tree() != after.in_tree() {
             let key = place.tree_key(shape);
@@ -73,7 +79,7 @@ impl Trees {
     }
 
     /// Lists the keys of some leaves whose encoded paths are in a range.
-    pub async fn entries_of(
+    pub(crate) async fn entries_of(
         &self,
         leaves: &[(VnodeId, LeafIndex)],
         paths: &KeyRange,
@@ -105,13 +111,16 @@ impl Trees {
 
     /// The stored digests of some records; `None` for a missing or damaged one. Reads them all in one call, because
     /// `Space::Trees` is tuned for writes and separate lookups are slow.
-    pub async fn stored_digests(&self, places: &[Place]) -> Result<Vec<Option<u64>>, ReadError> {
+    pub(crate) async fn stored_digests(
+        &self,
+        places: &[Place],
+    ) -> Result<Vec<Option<u64>>, ReadError> {
         let stored = self.stored_digests_with_drops(places).await?;
         Ok(stored.into_iter().map(|it| it.map(|(digest, _)| digest)).collect())
     }
 
     /// Like [`Self::stored_digests`], each with the number of the drop that it follows.
-    pub async fn stored_digests_with_drops(
+    pub(crate) async fn stored_digests_with_drops(
         &self,
         places: &[Place],
     ) -> Result<Vec<Option<(u64, u64)>>, ReadError> {
@@ -132,7 +141,7 @@ impl Trees {
     }
 
     /// Whether a key's index entries may be without a record until the sweep. Entries that were written since the drop are not.
-    pub async fn may_have_leftovers(&self, place: &Place) -> Result<bool, ReadError> {
+    pub(crate) async fn may_have_leftovers(&self, place: &Place) -> Result<bool, ReadError> {
         Ok(match self.unswept_drop(place) {
             None => false,
             Some(0) => true,
@@ -144,7 +153,7 @@ impl Trees {
     }
 
     /// Computes all digests, if the directory has none: an older release wrote it.
-    pub async fn ensure_digests(&self) -> Result<(), DirectoryError> {
+    pub(crate) async fn ensure_digests(&self) -> Result<(), DirectoryError> {
         let directory = self.disk.directory();
         if !directory.has_trees().await? {
             self.make_digests(KeyRange::all()).await?;
@@ -154,7 +163,7 @@ impl Trees {
     }
 
     /// Writes the index entries of the records in a range. No record may change meanwhile.
-    pub async fn make_digests(&self, records: KeyRange) -> Result<(), DirectoryError> {
+    pub(crate) async fn make_digests(&self, records: KeyRange) -> Result<(), DirectoryError> {
         let shape = self.layout.shape();
         let mut cursor = self.disk.store.cursor(Space::Records, records);
         while let Some(entries) = cursor.next_page(PAGE).await? {
@@ -177,7 +186,7 @@ impl Trees {
     }
 
     /// Replaces the date in a deletion's index entry if the date is implausible.
-    pub async fn replace_date(&self, place: &Place, entry: Bytes, _held: &KeyGuard) {
+    pub(crate) async fn replace_date(&self, place: &Place, entry: Bytes, _held: &KeyGuard) {
         let stored = self.disk.store.get(Space::Deletes, entry.clone()).await.ok().flatten();
         let Some(Ok(deleted)) = stored.map(|value| Deleted::decode(&value)) else { return };
         let since_ms = self.runtime.time().counts_from(deleted.since_ms);
@@ -194,7 +203,7 @@ impl Trees {
 
     /// The tree entry of a key according to the indexes. `record` is the entry computed from the record, or `None` if
     /// the record is damaged.
-    pub async fn tree_entry_in_indexes(
+    pub(crate) async fn tree_entry_in_indexes(
         &self,
         place: &Place,
         record: Option<TreeEntry>,
@@ -250,7 +259,7 @@ impl Trees {
 
 impl Replica {
     /// Removes an entry of the kind [`DeletedKind::Expiring`], unless it belongs to its key's record.
-    pub async fn remove_stale_expiry(&self, place: &Place, entry: Bytes) {
+    pub(crate) async fn remove_stale_expiry(&self, place: &Place, entry: Bytes) {
         let _guard = self.locks.lock(place.key()).await;
         let stored = self.disk.store.get(Space::Deletes, entry.clone()).await.ok().flatten();
         if !stored.is_some_and(|value| Deleted::is_expiring(&value))

@@ -23,8 +23,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-pub use self::digests::{Digests, LeafPage};
-pub use self::upkeep::{TREE_TASK, TreeUpkeep};
+pub(crate) use self::digests::{Digests, LeafPage};
+pub(crate) use self::upkeep::{TREE_TASK, TreeUpkeep};
 use crate::disk::Disk;
 use crate::layout::{CurrentLayout, Place};
 use crate::replica::tree_entry::{DeletedKind, TreeEntry, TreeEntryChange};
@@ -36,13 +36,13 @@ use starling_storage::ScanLimit;
 use starling_types::{Bucket, VnodeId};
 
 /// How much is read at once.
-pub const PAGE: ScanLimit = ScanLimit { entries: 16_384, bytes: 4 << 20 };
+pub(crate) const PAGE: ScanLimit = ScanLimit { entries: 16_384, bytes: 4 << 20 };
 
 /// The page for a pass over many digests. Each read of digests first sorts those that were written lately, which takes
 /// longer than reading a [`PAGE`].
 const LONG_PAGE: ScanLimit = ScanLimit { entries: 131_072, bytes: 6 << 20 };
 
-pub struct Trees {
+pub(crate) struct Trees {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -77,7 +77,7 @@ struct Unswept {
 
 /// The numbers of deleted records in a vnode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeletedCounts {
+pub(crate) struct DeletedCounts {
     pub tombstones: i64,
     pub husks: i64,
 }
@@ -119,7 +119,11 @@ impl TreeState {
 }
 
 impl Trees {
-    pub fn new(runtime: &Arc<Runtime>, layout: &Arc<CurrentLayout>, disk: &Arc<Disk>) -> Self {
+    pub(crate) fn new(
+        runtime: &Arc<Runtime>,
+        layout: &Arc<CurrentLayout>,
+        disk: &Arc<Disk>,
+    ) -> Self {
         Self {
             runtime: Arc::clone(runtime),
             layout: Arc::clone(layout),
@@ -132,57 +136,62 @@ impl Trees {
     }
 
     /// Works on one tree.
-    pub fn with<T>(&self, vnode: VnodeId, shape: Shape, work: impl FnOnce(&mut Tree) -> T) -> T {
+    pub(crate) fn with<T>(
+        &self,
+        vnode: VnodeId,
+        shape: Shape,
+        work: impl FnOnce(&mut Tree) -> T,
+    ) -> T {
         work(self.state.lock().tree(vnode, shape))
     }
 
     /// The roots of some vnodes.
-    pub fn roots(&self, vnodes: &[VnodeId]) -> Vec<u64> {
+    pub(crate) fn roots(&self, vnodes: &[VnodeId]) -> Vec<u64> {
         let state = self.state.lock();
         vnodes.iter().map(|vnode| state.trees.get(vnode).map_or(0, Tree::root)).collect()
     }
 
     /// The root of a vnode; `None` while it may not match the records on disk.
-    pub fn known_root(&self, vnode: VnodeId) -> Option<u64> {
+    pub(crate) fn known_root(&self, vnode: VnodeId) -> Option<u64> {
         let state = self.state.lock();
         state.is_right(vnode).then(|| state.trees.get(&vnode).map_or(0, Tree::root))
     }
 
     /// The leaves of a vnode that have keys; `None` while they may not match the records on disk.
-    pub fn known_leaves(&self, vnode: VnodeId) -> Option<Vec<(LeafIndex, u64)>> {
+    pub(crate) fn known_leaves(&self, vnode: VnodeId) -> Option<Vec<(LeafIndex, u64)>> {
         let state = self.state.lock();
         let leaves = || state.trees.get(&vnode).into_iter().flat_map(Tree::filled_leaves).collect();
         state.is_right(vnode).then(leaves)
     }
 
     /// Whether a tree is neither unread nor unswept. A comparison of any other tree would list all its keys.
-    pub fn is_ready(&self, vnode: VnodeId) -> bool {
+    pub(crate) fn is_ready(&self, vnode: VnodeId) -> bool {
         self.state.lock().is_ready(vnode)
             || self.runtime.instruments.has(PlantedBug::UnreadTreeCompared)
     }
 
     /// Makes a peer wait until a tree is ready.
-    pub fn refuse_unready(&self, vnode: VnodeId) -> Result<(), Refusal> {
+    pub(crate) fn refuse_unready(&self, vnode: VnodeId) -> Result<(), Refusal> {
         if self.is_ready(vnode) { Ok(()) } else { Err(Refusal::Later) }
     }
 
     /// Whether a vnode may have digests of dropped records.
-    pub fn is_unswept(&self, vnode: VnodeId) -> bool {
+    pub(crate) fn is_unswept(&self, vnode: VnodeId) -> bool {
         self.state.lock().unswept.contains_key(&vnode)
     }
 
     /// The buckets of which a vnode may have digests without records, and the numbers of their drops.
-    pub fn unswept_buckets(&self, vnode: VnodeId) -> BTreeMap<Bucket, u64> {
+    pub(crate) fn unswept_buckets(&self, vnode: VnodeId) -> BTreeMap<Bucket, u64> {
         self.state.lock().unswept.get(&vnode).map(|it| it.buckets.clone()).unwrap_or_default()
     }
 
     /// The number of the drop of a key's bucket, while the key's vnode is unswept.
-    pub fn unswept_drop(&self, place: &Place) -> Option<u64> {
+    pub(crate) fn unswept_drop(&self, place: &Place) -> Option<u64> {
         self.state.lock().unswept.get(&place.vnode)?.buckets.get(&place.path.bucket).copied()
     }
 
     /// The numbers of deleted records on this node.
-    pub fn deleted(&self) -> DeletedCounts {
+    pub(crate) fn deleted(&self) -> DeletedCounts {
         let (state, mut sum) = (self.state.lock(), DeletedCounts::default());
         let read = state.deleted.iter().filter(|(vnode, _)| !state.unread.contains(vnode));
         read.for_each(|(_, counts)| sum.add(*counts, 1));
@@ -190,17 +199,17 @@ impl Trees {
     }
 
     /// Marks a vnode's tree as possibly wrong, so that it is read again.
-    pub fn doubt(&self, vnode: VnodeId) {
+    pub(crate) fn doubt(&self, vnode: VnodeId) {
         self.state.lock().in_doubt.insert(vnode);
     }
 
     /// Has the trees of these vnodes read from their digests. Call this before the node serves.
-    pub fn mark_unread(&self, vnodes: BTreeSet<VnodeId>) {
+    pub(crate) fn mark_unread(&self, vnodes: BTreeSet<VnodeId>) {
         self.state.lock().unread.extend(vnodes);
     }
 
     /// Forgets the tree of a vnode that was dropped.
-    pub fn forget(&self, vnode: VnodeId) {
+    pub(crate) fn forget(&self, vnode: VnodeId) {
         let mut state = self.state.lock();
         state.trees.remove(&vnode);
         state.deleted.remove(&vnode);
@@ -210,7 +219,7 @@ impl Trees {
     }
 
     /// All vnodes that hold anything; possibly others too.
-    pub fn known(&self) -> BTreeSet<VnodeId> {
+    pub(crate) fn known(&self) -> BTreeSet<VnodeId> {
         let state = self.state.lock();
         // Husks and damaged digests are in no tree.
         let with_entries = state.trees.keys().chain(state.deleted.keys());
@@ -223,7 +232,10 @@ impl Trees {
     }
 
     /// Updates the trees of records that have changed, and the counts of deleted records.
-    pub fn change<'a>(&self, changes: impl IntoIterator<Item = (&'a Place, TreeEntryChange)>) {
+    pub(crate) fn change<'a>(
+        &self,
+        changes: impl IntoIterator<Item = (&'a Place, TreeEntryChange)>,
+    ) {
         let (shape, mut state) = (self.layout.shape(), self.state.lock());
         let skips = self.runtime.instruments.has(PlantedBug::TreeNotUpdated);
         for (place, change) in changes {

@@ -58,7 +58,7 @@ impl VnodeEntries<'_> {
 
 impl Replica {
     /// Reads the trees that are in doubt. Those that are not ready will be read anyway.
-    pub async fn read_doubted_trees(self: &Arc<Self>) -> Result<(), ReadError> {
+    pub(crate) async fn read_doubted_trees(self: &Arc<Self>) -> Result<(), ReadError> {
         let vnodes: Vec<VnodeId> = {
             let state = self.trees.state.lock();
             state.in_doubt.iter().copied().filter(|vnode| state.is_ready(*vnode)).collect()

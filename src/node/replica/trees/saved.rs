@@ -36,7 +36,7 @@ struct SavedTree {
 
 impl Trees {
     /// Stores all trees. No record may change between this call and the mark of the clean stop, whose fsync covers them.
-    pub async fn save(&self, _gate: &ClosedGate) -> Result<(), CommitError> {
+    pub(crate) async fn save(&self, _gate: &ClosedGate) -> Result<(), CommitError> {
         // A failed batch may have appeared after its trees were settled.
         let is_sound = self.disk.refusal().is_none() && self.disk.failed_batches() == 0;
         if !is_sound {
@@ -73,7 +73,7 @@ impl Trees {
 
     /// Loads the trees that the last stop has saved, if they still match the digests. Returns whether it did. Call this
     /// before any record changes. `is_whole` says that the store has lost nothing since that stop.
-    pub async fn load_saved(&self, shape: Shape, is_whole: bool) -> bool {
+    pub(crate) async fn load_saved(&self, shape: Shape, is_whole: bool) -> bool {
         let opened = &self.runtime.opened;
         let is_trusted = self.runtime.instruments.has(PlantedBug::OldSavedTreesUsed);
         let Some(stopped) = opened.previous.as_ref().map(|boot| boot.this.number) else {

@@ -35,7 +35,7 @@ type Entry = (Bytes, Bytes);
 
 impl Trees {
     /// Loads the marks of unswept vnodes.
-    pub async fn load_unswept(&self) -> Result<(), DirectoryError> {
+    pub(crate) async fn load_unswept(&self) -> Result<(), DirectoryError> {
         let mut cursor = self.disk.store.cursor(Space::Meta, MetaKey::unswept());
         while let Some(entries) = cursor.next_page(PAGE).await? {
             for (key, value) in &entries {
@@ -49,7 +49,7 @@ impl Trees {
     }
 
     /// Commits a batch that removes a bucket's records from vnodes, and leaves their digests to the sweep.
-    pub async fn commit_without_digests(
+    pub(crate) async fn commit_without_digests(
         &self,
         mut batch: Batch,
         bucket: &Bucket,
@@ -65,7 +65,7 @@ impl Trees {
 
     /// Runs `adding`, which stores new digests and then their records. Until it has succeeded, the vnode is unswept. The
     /// gate must be closed. Returns whether the records are stored.
-    pub async fn add_ahead_of_records(
+    pub(crate) async fn add_ahead_of_records(
         &self,
         vnode: VnodeId,
         buckets: BTreeSet<Bucket>,

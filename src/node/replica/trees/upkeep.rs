@@ -12,7 +12,7 @@ use starling_storage::ReadError;
 use starling_types::VnodeId;
 
 /// The name of the task.
-pub const TREE_TASK: &str = "hash-trees";
+pub(crate) const TREE_TASK: &str = "hash-trees";
 
 /// How long a start reads trees before the node serves. A small node reads all of them in this time.
 const BEFORE_SERVING: Duration = Duration::from_millis(500);
@@ -32,18 +32,18 @@ struct Unready {
     unswept: Vec<VnodeId>,
 }
 
-pub struct TreeUpkeep {
+pub(crate) struct TreeUpkeep {
     replica: Arc<Replica>,
     has_failed: bool,
 }
 
 impl TreeUpkeep {
-    pub fn new(replica: &Arc<Replica>) -> Self {
+    pub(crate) fn new(replica: &Arc<Replica>) -> Self {
         Self { replica: Arc::clone(replica), has_failed: false }
     }
 
     /// Reads trees for a moment. The task reads the others.
-    pub async fn read_first(&self) -> Result<(), ReadError> {
+    pub(crate) async fn read_first(&self) -> Result<(), ReadError> {
         let (replica, until) = (&self.replica, Instant::now() + BEFORE_SERVING);
         let goes_on = || Instant::now() < until && !replica.runtime.phase.borrow().is_over();
         while goes_on() && !replica.runtime.instruments.reads_trees_late() {

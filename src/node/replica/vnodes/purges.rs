@@ -16,24 +16,24 @@ const fn until_now(layout: &Layout, number: PurgeNumber) -> LastDeletion {
 
 impl Vnodes {
     /// The purge number under which this vnode's records are read.
-    pub fn purge_number(&self, vnode: VnodeId) -> PurgeNumber {
+    pub(crate) fn purge_number(&self, vnode: VnodeId) -> PurgeNumber {
         self.meta(vnode).purge
     }
 
     /// The vnode's purge number when this process started. Hints sent before the restart carried at most this number.
-    pub fn purge_before(&self, vnode: VnodeId) -> PurgeNumber {
+    pub(crate) fn purge_before(&self, vnode: VnodeId) -> PurgeNumber {
         self.purges_before.get(&vnode).copied().unwrap_or_default()
     }
 
     /// The highest purge number that was promised for this vnode.
-    pub fn promised_purge(&self, vnode: VnodeId) -> PurgeNumber {
+    pub(crate) fn promised_purge(&self, vnode: VnodeId) -> PurgeNumber {
         let meta = self.meta(vnode);
         meta.promised.max(meta.purge)
     }
 
     /// Copies an old replica's current and promised purge numbers to a vnode that is being received. Fsyncs if they
     /// change.
-    pub async fn take_purge(
+    pub(crate) async fn take_purge(
         &self,
         layout: &Layout,
         vnode: VnodeId,
@@ -53,7 +53,7 @@ impl Vnodes {
     }
 
     /// How a record that was read under this purge number compares with the vnode.
-    pub fn purge_standing(&self, vnode: VnodeId, number: PurgeNumber) -> PurgeStanding {
+    pub(crate) fn purge_standing(&self, vnode: VnodeId, number: PurgeNumber) -> PurgeStanding {
         let Meta { purge, promised, .. } = self.meta(vnode);
         if number == purge {
             PurgeStanding::Current
@@ -67,7 +67,7 @@ impl Vnodes {
     }
 
     /// Promises to advance to a purge number, fsynced. Returns false if that or a higher one was promised before.
-    pub async fn promise_purge(
+    pub(crate) async fn promise_purge(
         &self,
         layout: &Layout,
         vnode: VnodeId,
@@ -87,7 +87,7 @@ impl Vnodes {
     }
 
     /// Advances to a purge number, fsynced. Does nothing if the vnode has reached it already.
-    pub async fn enter_purge(
+    pub(crate) async fn enter_purge(
         &self,
         vnode: VnodeId,
         number: PurgeNumber,
@@ -105,7 +105,7 @@ impl Vnodes {
 
     /// Notes that keys are about to be deleted under the current purge number, fsynced. Returns false if that purge has
     /// to end, because a greater number was promised before its first deletion.
-    pub async fn note_deletion(
+    pub(crate) async fn note_deletion(
         &self,
         state: StateStamp,
         vnode: VnodeId,
@@ -125,7 +125,7 @@ impl Vnodes {
     }
 
     /// Ends the purges that have set their fence and have not deleted a key yet, by promising the next number; fsynced.
-    pub async fn end_begun_purges(&self) -> Result<(), CommitError> {
+    pub(crate) async fn end_begun_purges(&self) -> Result<(), CommitError> {
         let _changing = self.changing.lock().await;
         let is_begun = |(_, meta): &(VnodeId, Meta)| {
             meta.promised == meta.purge && meta.deleted.is_some_and(|it| it.number < meta.purge)
@@ -145,7 +145,7 @@ impl Vnodes {
     }
 
     /// The deletions of those vnodes that track them, in ascending order.
-    pub fn deletions(&self) -> BTreeMap<VnodeId, LastDeletion> {
+    pub(crate) fn deletions(&self) -> BTreeMap<VnodeId, LastDeletion> {
         self.known().into_iter().filter_map(|it| Some((it, self.meta(it).deleted?))).collect()
     }
 }

@@ -48,7 +48,7 @@ impl KeyOperation {
 }
 
 impl<'a> Draft<'a> {
-    pub fn new(machine: &'a StateMachine, time_ms: u64, terms: TransactionTerms) -> Self {
+    pub(super) fn new(machine: &'a StateMachine, time_ms: u64, terms: TransactionTerms) -> Self {
         let revision = machine.head.revision;
         Self {
             machine,
@@ -62,7 +62,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Executes the operations and returns the outcome. `Err` means that nothing may be written.
-    pub fn perform_all(
+    pub(super) fn perform_all(
         &mut self,
         operations: Vec<KeyOperation>,
     ) -> Result<TransactionEnd, TransactionEnd> {

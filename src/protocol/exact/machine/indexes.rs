@@ -51,7 +51,7 @@ pub(super) struct Duplicate {
 }
 
 impl NewPositions {
-    pub fn of<'a>(
+    pub(super) fn of<'a>(
         values: impl Iterator<Item = (&'a Key, Option<&'a Value>)>,
         indexes: &[&DeclaredIndex],
     ) -> Self {
@@ -79,7 +79,7 @@ impl NewPositions {
         new
     }
 
-    pub fn claims(&self) -> impl Iterator<Item = (&KeyPositions, &Bytes)> {
+    pub(super) fn claims(&self) -> impl Iterator<Item = (&KeyPositions, &Bytes)> {
         self.all.iter().flat_map(|of_key| of_key.claims.iter().map(move |claim| (of_key, claim)))
     }
 }

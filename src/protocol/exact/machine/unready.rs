@@ -22,7 +22,11 @@ impl UnreadyIndexes {
     /// The index that a transaction has to wait for. `duplicate` is what the rows so far have shown.
     ///
     /// A duplicate waits too: it may be an old one, and then the index fails and refuses nothing.
-    pub fn awaited(&self, new: &NewPositions, duplicate: Option<&Duplicate>) -> Option<IndexName> {
+    pub(super) fn awaited(
+        &self,
+        new: &NewPositions,
+        duplicate: Option<&Duplicate>,
+    ) -> Option<IndexName> {
         if let Some(Duplicate { index, id, .. }) = duplicate {
             return self.ids.contains(id).then(|| index.clone());
         }

@@ -22,7 +22,7 @@ const ERROR: Duration = Duration::from_millis(550);
 const MOST_SKEW: Duration = Duration::from_secs(5);
 
 /// Half of the clocks, rounded down, jump before a value is written or while it lives. The leader's is among them.
-pub async fn some_are_seconds_off(stage: &Stage, is_ahead: bool) -> Played {
+pub(super) async fn some_are_seconds_off(stage: &Stage, is_ahead: bool) -> Played {
     let machines = &stage.world.machines;
     let mut random = StdRng::seed_from_u64(stage.world.scenario.seed);
     stage.begin(None).await?;

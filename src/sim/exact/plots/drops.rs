@@ -98,7 +98,7 @@ impl Stage {
 
 /// Checks that no disk holds a value from before the drop, not even a disk restored from a snapshot. Values written
 /// after the drop must survive. A write with a context from before the drop must not replace them.
-pub async fn a_bucket_is_dropped(stage: &Stage, is_exact: bool) -> Played {
+pub(super) async fn a_bucket_is_dropped(stage: &Stage, is_exact: bool) -> Played {
     let mut random = StdRng::seed_from_u64(stage.world.scenario.seed);
     stage.begin(None).await?;
     let stage = &if is_exact { stage.clone() } else { stage.ordinary() };

@@ -24,7 +24,7 @@ fn set_free_bytes(stage: &Stage, nodes: &[usize], bytes: u64) {
 }
 
 /// Writes that need a full disk store nothing, and reads go on, also of the writes that only one replica has taken.
-pub async fn two_of_three_are_full(exact: &Stage, has_reserve: bool) -> Played {
+pub(super) async fn two_of_three_are_full(exact: &Stage, has_reserve: bool) -> Played {
     exact.begin(None).await?;
     let stage = &exact.ordinary();
     let full_bytes = if has_reserve { FLOOR - MIB } else { 0 };

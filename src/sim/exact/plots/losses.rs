@@ -35,7 +35,7 @@ impl Stage {
 }
 
 /// Two voters are cut off just after they leave the ring. The group still needs their votes.
-pub async fn leavers_are_cut_off(stage: &Stage) -> Played {
+pub(super) async fn leavers_are_cut_off(stage: &Stage) -> Played {
     stage.begin(None).await?;
     let voters = stage.voters().await?;
     let (leavers, stays) = (&voters[..2], voters[2]);
@@ -56,7 +56,7 @@ pub async fn leavers_are_cut_off(stage: &Stage) -> Played {
 
 /// One member lags, and both up-to-date members lose data. With `is_damaged` their data files are damaged; otherwise
 /// their logs are truncated.
-pub async fn the_latest_copies_are_hurt(stage: &Stage, is_damaged: bool) -> Played {
+pub(super) async fn the_latest_copies_are_hurt(stage: &Stage, is_damaged: bool) -> Played {
     stage.begin(None).await?;
     stage.put(0, "k", "old").await?;
     wait_s(1).await;
@@ -93,7 +93,7 @@ pub async fn the_latest_copies_are_hurt(stage: &Stage, is_damaged: bool) -> Play
 }
 
 /// One of two voters loses its disk. The other one founds the group again, and is cut off at once.
-pub async fn a_founder_is_alone(stage: &Stage) -> Played {
+pub(super) async fn a_founder_is_alone(stage: &Stage) -> Played {
     stage.begin(Some(2)).await?;
     let [founder, lost] = stage.voters().await?[..] else { unreachable!("n is 2") };
     stage.put(founder, "k", "old").await?;
@@ -120,7 +120,7 @@ pub async fn a_founder_is_alone(stage: &Stage) -> Played {
 }
 
 /// The only voter dies while leaving. The new replica has all the data, but is still a learner.
-pub async fn the_only_voter_dies_as_it_leaves(stage: &Stage) -> Played {
+pub(super) async fn the_only_voter_dies_as_it_leaves(stage: &Stage) -> Played {
     stage.begin(Some(1)).await?;
     let voter = stage.leader().await?;
     stage.put(voter, "k", "old").await?;
@@ -132,7 +132,7 @@ pub async fn the_only_voter_dies_as_it_leaves(stage: &Stage) -> Played {
 
 /// The group is founded again from one node's copy, and that node dies before any other has the data. The status must
 /// report the bucket as down.
-pub async fn the_founder_dies(stage: &Stage) -> Played {
+pub(super) async fn the_founder_dies(stage: &Stage) -> Played {
     stage.begin(None).await?;
     let voters = stage.voters().await?;
     let other = stage.others(&voters)[0];

@@ -53,7 +53,7 @@ impl Stage {
 
 /// In an ordinary bucket, two isolated replicas each store an attempt of the same write. A client sees and deletes one
 /// attempt. The other attempt reaches the remaining replicas later, and must not bring the value back.
-pub async fn an_attempt_comes_late(stage: &Stage, is_first_late: bool) -> Played {
+pub(super) async fn an_attempt_comes_late(stage: &Stage, is_first_late: bool) -> Played {
     stage.begin(None).await?;
     let stage = stage.ordinary();
     let mut write = Write { intent: INTENT, ..stage.write_of("k", "x") };
@@ -76,7 +76,7 @@ pub async fn an_attempt_comes_late(stage: &Stage, is_first_late: bool) -> Played
 }
 
 /// Two nodes confirm that the bucket is empty, and are cut off before they learn that it has become exact.
-pub async fn a_split_as_the_bucket_becomes_exact(stage: &Stage) -> Played {
+pub(super) async fn a_split_as_the_bucket_becomes_exact(stage: &Stage) -> Played {
     (0..5).for_each(|node| stage.power_on(node));
     stage.ordinary().put(0, "k", "formed").await?;
     wait_s(2).await;
@@ -105,7 +105,7 @@ pub async fn a_split_as_the_bucket_becomes_exact(stage: &Stage) -> Played {
 }
 
 /// All clocks are two days ahead for a few seconds. The other nodes would outvote the leader's alone.
-pub async fn the_clocks_jump(stage: &Stage) -> Played {
+pub(super) async fn the_clocks_jump(stage: &Stage) -> Played {
     const TWO_DAYS_MS: i64 = 2 * 86_400_000;
     stage.begin(None).await?;
     let write = || vec![AtomicOperation::Write(Box::new(stage.write_of("k", "x")))];
@@ -120,7 +120,7 @@ pub async fn the_clocks_jump(stage: &Stage) -> Played {
 }
 
 /// A read-only batch must not use up its `Idempotency-Key`, which a later write reuses.
-pub async fn a_batch_only_reads(stage: &Stage) -> Played {
+pub(super) async fn a_batch_only_reads(stage: &Stage) -> Played {
     stage.begin(None).await?;
     stage.put(0, "k", "x").await?;
     wait_s(1).await;
@@ -136,7 +136,7 @@ pub async fn a_batch_only_reads(stage: &Stage) -> Played {
 }
 
 /// One node can't reach the leader directly. Requests through that node must still succeed.
-pub async fn one_link_is_dead(stage: &Stage, is_member: bool) -> Played {
+pub(super) async fn one_link_is_dead(stage: &Stage, is_member: bool) -> Played {
     stage.begin(None).await?;
     let voters = stage.voters().await?;
     let node = if is_member { voters[1] } else { stage.others(&voters)[0] };
@@ -151,7 +151,7 @@ pub async fn one_link_is_dead(stage: &Stage, is_member: bool) -> Played {
 }
 
 /// A large batch on slow disks must not cause an election, and must be appended only once.
-pub async fn all_disks_are_slow(stage: &Stage) -> Played {
+pub(super) async fn all_disks_are_slow(stage: &Stage) -> Played {
     stage.begin(None).await?;
     stage.put(0, "k", "x").await?;
     let (leader, ms) = (stage.leader().await?, Duration::from_millis);
@@ -169,7 +169,7 @@ pub async fn all_disks_are_slow(stage: &Stage) -> Played {
 
 /// All nodes are up, but the voters can't reach each other. The status must report that, and must not mark any node as
 /// safe to stop.
-pub async fn the_voters_lose_their_links(stage: &Stage) -> Played {
+pub(super) async fn the_voters_lose_their_links(stage: &Stage) -> Played {
     stage.begin(None).await?;
     let voters = stage.voters().await?;
     stage.split(&voters[..1], &voters[1..]);

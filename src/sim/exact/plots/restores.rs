@@ -70,7 +70,7 @@ impl Stage {
 /// - `is_restarted`: `restored` also restarts before the first of these writes, so both may have the same Raft term.
 /// - `retires`: the log of `knowing` is truncated, so it gives up its membership. The first write then survives only in
 ///   the data left on its disk.
-pub async fn members_differ(stage: &Stage, is_restarted: bool, retires: bool) -> Played {
+pub(super) async fn members_differ(stage: &Stage, is_restarted: bool, retires: bool) -> Played {
     stage.begin(None).await?;
     let [restored, knowing, lagging] = stage.voters().await?[..] else { unreachable!("n is 3") };
     stage.put(restored, "k", "old").await?;
@@ -115,7 +115,7 @@ pub async fn members_differ(stage: &Stage, is_restarted: bool, retires: bool) ->
 
 /// All disks, and optionally the clocks, are restored to one moment. ETags and feed positions from after that moment
 /// must become invalid.
-pub async fn all_disks_go_back(stage: &Stage, is_clock_back: bool) -> Played {
+pub(super) async fn all_disks_go_back(stage: &Stage, is_clock_back: bool) -> Played {
     stage.begin(None).await?;
     let stages = [stage.clone(), stage.ordinary()];
     let mut positions = Vec::new();

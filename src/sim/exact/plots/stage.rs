@@ -20,12 +20,12 @@ use starling_types::{Bucket, Level, Lifespan};
 /// The prefix of each value. The observer of ordinary buckets expects values to begin with a number.
 const NUMBER: &str = "v0 ";
 
-pub async fn wait_s(seconds: u64) {
+pub(super) async fn wait_s(seconds: u64) {
     sleep(Duration::from_secs(seconds)).await;
 }
 
 /// Waits for a condition. Polls every millisecond, because the condition may hold only briefly.
-pub async fn until(what: &str, is_so: impl Fn() -> bool) -> Played {
+pub(super) async fn until(what: &str, is_so: impl Fn() -> bool) -> Played {
     let end = Instant::now() + SETTLES_WITHIN;
     while !is_so() {
         ensure(Instant::now() < end, format!("timed out waiting until {what}"))?;
@@ -39,19 +39,19 @@ fn not_served() -> OperationError {
 }
 
 /// The value that a read returned. `None` if the key has no value or has siblings.
-pub fn text_of(got: &GetAnswer) -> Option<String> {
+pub(super) fn text_of(got: &GetAnswer) -> Option<String> {
     let Shown::One(version) = &got.shown else { return None };
     Some(String::from_utf8_lossy(&version.value()?.body).strip_prefix(NUMBER)?.to_owned())
 }
 
 impl Stage {
     /// The same world with an ordinary bucket.
-    pub fn ordinary(&self) -> Self {
+    pub(crate) fn ordinary(&self) -> Self {
         Self { bucket: Bucket::new("ordinary").expect("valid"), ..self.clone() }
     }
 
     /// A write at quorum. An empty value stands for a delete.
-    pub fn write_of(&self, key: &str, value: &str) -> Write {
+    pub(crate) fn write_of(&self, key: &str, value: &str) -> Write {
         let content = match value {
             "" => Content::Tombstone,
             _ => Content::Value(Value {
@@ -64,13 +64,22 @@ impl Stage {
         Write { lifespan: Lifespan::Endless, ..Write::new(mutation, terms(None)) }
     }
 
-    pub async fn send(&self, node: usize, mut write: Write) -> Result<WriteAnswer, OperationError> {
+    pub(crate) async fn send(
+        &self,
+        node: usize,
+        mut write: Write,
+    ) -> Result<WriteAnswer, OperationError> {
         write.terms = terms(write.terms.level);
         self.through(node, async |node, _| node.write(write).await).await.ok_or_else(not_served)?
     }
 
     /// Retries a write until it succeeds.
-    pub async fn put(&self, node: usize, key: &str, value: &str) -> Result<WriteAnswer, Violation> {
+    pub(crate) async fn put(
+        &self,
+        node: usize,
+        key: &str,
+        value: &str,
+    ) -> Result<WriteAnswer, Violation> {
         let end = Instant::now() + SETTLES_WITHIN;
         loop {
             match self.send(node, self.write_of(key, value)).await {
@@ -83,7 +92,7 @@ impl Stage {
         }
     }
 
-    pub async fn get(
+    pub(crate) async fn get(
         &self,
         node: usize,
         key: &str,
@@ -95,7 +104,7 @@ impl Stage {
     }
 
     /// Fails unless a read at quorum shows this value alone; `None` stands for no value.
-    pub async fn expect(&self, node: usize, key: &str, value: Option<&str>) -> Played {
+    pub(crate) async fn expect(&self, node: usize, key: &str, value: Option<&str>) -> Played {
         let got = self.get(node, key, Level::Quorum).await;
         let got = got.map_err(|error| broken(format!("{key} can't be read: {error}")))?;
         let is_right =
@@ -104,7 +113,7 @@ impl Stage {
     }
 
     /// Waits until the verdict in a node's cluster status has this code.
-    pub async fn verdict(&self, node: usize, code: &str) -> Result<VerdictView, Violation> {
+    pub(crate) async fn verdict(&self, node: usize, code: &str) -> Result<VerdictView, Violation> {
         let end = Instant::now() + SETTLES_WITHIN;
         loop {
             let view = self.through(node, async |node, _| node.overview().await.ok()).await;
@@ -118,12 +127,12 @@ impl Stage {
         }
     }
 
-    pub fn kill(&self, node: usize) {
+    pub(crate) fn kill(&self, node: usize) {
         self.world.machines[node].end(Ending::ProcessDied, &self.world.common);
     }
 
     /// Cuts all links between two sets of nodes.
-    pub fn split(&self, some: &[usize], others: &[usize]) {
+    pub(crate) fn split(&self, some: &[usize], others: &[usize]) {
         for (one, other) in
             some.iter().flat_map(|one| others.iter().map(move |other| (*one, *other)))
         {
@@ -132,17 +141,17 @@ impl Stage {
         }
     }
 
-    pub fn heal(&self) {
+    pub(crate) fn heal(&self) {
         self.world.common.network.heal_all();
     }
 
     /// All nodes except these.
-    pub fn others(&self, nodes: &[usize]) -> Vec<usize> {
+    pub(crate) fn others(&self, nodes: &[usize]) -> Vec<usize> {
         (0..self.world.machines.len()).filter(|node| !nodes.contains(node)).collect()
     }
 
     /// The holders of the bucket, the leader first.
-    pub async fn voters(&self) -> Result<Vec<usize>, Violation> {
+    pub(crate) async fn voters(&self) -> Result<Vec<usize>, Violation> {
         let (leader, mut voters) = (self.leader().await?, self.holders());
         voters.sort_by_key(|node| *node != leader);
         Ok(voters)

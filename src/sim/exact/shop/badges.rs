@@ -43,7 +43,7 @@ fn put_badge(stage: &Stage, holder: &str, badge: u64) -> AtomicOperation {
 }
 
 /// Changes the index until the other clients are done.
-pub async fn run(stage: &Stage, clients: &ExactClients, seed: u64) -> Result<(), Violation> {
+pub(super) async fn run(stage: &Stage, clients: &ExactClients, seed: u64) -> Result<(), Violation> {
     let mut random = StdRng::seed_from_u64(seed);
     let badges =
         [("staff/ada", ADA), ("staff/bob", BOB), ("visitor/1", VISITOR), ("visitor/2", VISITOR)];

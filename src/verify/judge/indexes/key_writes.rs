@@ -46,12 +46,12 @@ impl KeyWrite<'_> {
 }
 
 impl<'a> Holding<'a, '_> {
-    pub const fn operation(&self) -> &'a Operation {
+    pub(super) const fn operation(&self) -> &'a Operation {
         self.write.operation
     }
 
     /// The matching terms that the key had throughout the interval.
-    pub fn steady_terms(&self, query: &Query) -> BTreeSet<Term> {
+    pub(super) fn steady_terms(&self, query: &Query) -> BTreeSet<Term> {
         let mut terms = query.terms(&self.write.value);
         for successor in &self.successors {
             terms = &terms & &query.terms(&successor.value);
@@ -60,13 +60,13 @@ impl<'a> Holding<'a, '_> {
     }
 
     /// Whether the key matched throughout the interval, even if its terms changed.
-    pub fn always_matches(&self, query: &Query) -> bool {
+    pub(super) fn always_matches(&self, query: &Query) -> bool {
         self.successors.iter().chain([&self.write]).all(|it| !query.terms(&it.value).is_empty())
     }
 }
 
 impl<'a> KeyWrites<'a> {
-    pub fn of(key: &'a str, uses: &'a [KeyUse<'a>]) -> Self {
+    pub(super) fn of(key: &'a str, uses: &'a [KeyUse<'a>]) -> Self {
         let mut first_shown: BTreeMap<&String, u64> = BTreeMap::new();
         for read in uses.iter().filter(|it| it.operation.is_fresh_read()) {
             for value in read.values {
@@ -88,7 +88,7 @@ impl<'a> KeyWrites<'a> {
         Self { key, uses, writes: writes.collect() }
     }
 
-    pub fn groups(&self) -> BTreeSet<&str> {
+    pub(super) fn groups(&self) -> BTreeSet<&str> {
         self.writes.iter().map(|write| write.value.group.as_str()).collect()
     }
 
@@ -102,7 +102,7 @@ impl<'a> KeyWrites<'a> {
 
     /// The values that the key may hold at the start of the interval: those already stored, and not known to be
     /// replaced.
-    pub fn holdings(&self, time_us: &RangeInclusive<u64>) -> Vec<Holding<'a, '_>> {
+    pub(super) fn holdings(&self, time_us: &RangeInclusive<u64>) -> Vec<Holding<'a, '_>> {
         let replaced_us =
             self.last_replacement(*time_us.start()).map_or(0, |it| it.operation.begun_us);
         let stored = self.writes.iter().filter(|write| {
@@ -123,7 +123,7 @@ impl<'a> KeyWrites<'a> {
     }
 
     /// Finds a query page or final listing that shows an already replaced value of this key, or omits a current value.
-    pub fn wrong_read(&self) -> Option<Violation<'a>> {
+    pub(super) fn wrong_read(&self) -> Option<Violation<'a>> {
         let mut reads = self.uses.iter().filter(|it| it.operation.is_fresh_read());
         reads.find_map(|read| self.replaced_value(read).or_else(|| self.missed_value(read)))
     }
