@@ -25,7 +25,7 @@ use crate::secured::{Certificates, Secured};
 
 /// The upgrade request with which a node of release 0.1.0 opens a connection.
 const UPGRADE: &[u8] = b"GET /v1/peer HTTP/1.1\r\nHost: node\r\nConnection: Upgrade\r\n\
-    Upgrade: starling-peer/1\r\nStarling-Lane: control\r\n\r\n";
+    Upgrade: starling-peer/1\r\nStarling-Lane: control\r\nStarling-Versions: 16-17\r\n\r\n";
 
 /// Returns the peer port's response to a client with this certificate.
 async fn knock(peer: SocketAddr, shown: Option<&PairFiles>) -> io::Result<String> {

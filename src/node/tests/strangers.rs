@@ -30,7 +30,7 @@ fn bytes_of(digits: &str) -> Vec<u8> {
 }
 
 /// The number of distinct request names that `requests` returns.
-const KINDS: usize = 38;
+const KINDS: usize = 45;
 
 /// One request of each kind that nodes have sent, and some others, by name.
 fn requests(state: ClusterState) -> BTreeMap<&'static str, Request> {

@@ -599,7 +599,8 @@ mod tests {
         assert_eq!((id, &**found), (TokenId::new(1), &ada));
         let taken =
             Err(ChangeError::Token(TokenError::NameTaken(CallerName::new("ada").expect("valid"))));
-        assert_eq!(with(&next, 2, &ada), taken);
+        let renewed = with(&next, 2, &ada).expect("two tokens may share a name");
+        assert_eq!(with(&renewed, 3, &ada), taken);
     }
 
     #[test]
@@ -619,6 +620,7 @@ mod tests {
         };
         let mut tokens = Tokens::default();
         tokens.add(TokenId::new(1), of_a_build("ci", 0)).expect("free");
+        tokens.add(TokenId::new(9), of_a_build("ci", 0)).expect("two tokens may share a name");
         assert!(tokens.add(TokenId::new(2), of_a_build("ci", 99)).is_err(), "it is in use");
         tokens.add(TokenId::new(2), of_a_build("ci", 100)).expect("nobody uses the name");
         assert!(tokens.get(TokenId::new(1)).is_none());

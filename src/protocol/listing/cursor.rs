@@ -15,6 +15,9 @@ use starling_types::{Bucket, ClusterId, KeyRange, Order, PartitionId, Separator}
 /// For how long a cursor can be used, in milliseconds.
 const LIFETIME_MS: u64 = 24 * 60 * 60 * 1_000;
 
+/// The version of cursors without a cluster tag. Releases up to 0.3.0 have issued it.
+const FIRST_VERSION: u8 = 1;
+
 const VERSION: u8 = 2;
 
 const PURPOSE: &str = "starling 2026 cursors of listings";
@@ -122,6 +125,7 @@ impl Cursor {
     ) -> Result<Self, CursorError> {
         let signed = URL_SAFE_NO_PAD.decode(text).map_err(|_| CursorError::Foreign)?;
         let body = match key.for_purpose(PURPOSE).check(subject, &signed) {
+            Some([FIRST_VERSION, body @ ..]) => Some(body),
             Some([VERSION, body @ ..]) => body.strip_suffix(&tag_of(cluster)),
             _ => None,
         };

@@ -266,7 +266,9 @@ async fn a_cluster_below_the_oldest_feature_level_is_refused() {
         format!("backup restore {target} --yes"),
         format!("backup restore {target} --at latest --yes"),
         format!("backup recover {target} --yes"),
-        format!("backup undo {target} orders --from 2020-01-01T00:00:00Z --yes"),
+        format!(
+            "backup undo {target} orders --from 2020-01-01T00:00:00Z --to 2020-01-02T00:00:00Z --yes"
+        ),
         format!("import orders {export}"),
     ] {
         let (_, stderr) = shell.ends(1, &line).await;

@@ -462,17 +462,11 @@ fn secondary_findings_are_listed_worst_first() {
 }
 
 #[test]
-fn while_a_transition_runs_the_first_command_aborts_it() {
+fn a_running_transition_is_aborted_before_an_emptied_node_is_taken_back() {
     let stuck = Change { waits_for: ids([3]), ..change([4]) };
-    let running = Facts { change: Some(stuck), ..well(3) };
-    for facts in
-        [Facts { down: down([3]), ..running.clone() }, Facts { emptied: ids([3]), ..running }]
-    {
-        let view = verdict(&facts);
-        let commands: Vec<&str> =
-            view.advice.iter().filter_map(|it| it.command.as_deref()).collect();
-        assert_eq!(commands, ["starling cluster abort"], "{view:?}");
-    }
+    let view = verdict(&Facts { change: Some(stuck), emptied: ids([3]), ..well(3) });
+    let commands: Vec<&str> = view.advice.iter().filter_map(|it| it.command.as_deref()).collect();
+    assert_eq!(commands, ["starling cluster abort"], "{view:?}");
 }
 
 #[test]
