@@ -35,7 +35,8 @@ impl Termination {
             controls.until_node_may_stop().await;
         }
         let delay = self.delay;
-        if !delay.is_zero() {
+        // A starting node has no clients to send away, and must not go on to change its data directory.
+        if !delay.is_zero() && !controls.is_starting() {
             controls.begin_draining();
             tracing::info!(?delay, "about to stop: /readyz returns 503, requests are still served");
             sleep(delay).await;

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use starling_config::Settings;
-use starling_node::Node;
+use starling_node::{Node, Phase};
 use starling_telemetry::AuditLog;
 use starling_telemetry::tracing::LogFilter;
 
@@ -56,6 +56,12 @@ impl Controls {
     async fn claim_stop(&self) -> Option<String> {
         let node = self.node.lock().upgrade()?;
         node.claim_stop().await
+    }
+
+    /// Whether the node has yet to serve its first request since its store was opened.
+    pub fn is_starting(&self) -> bool {
+        let node = self.node.lock().upgrade();
+        node.is_none_or(|node| matches!(*node.phase().borrow(), Phase::Starting(_)))
     }
 
     /// From now on `/readyz` returns 503. Requests are still served.

@@ -48,6 +48,14 @@ async fn during_the_shutdown_delay_a_node_is_not_ready_and_serves() {
 }
 
 #[tokio::test]
+async fn a_starting_node_stops_without_the_shutdown_delay() {
+    let mut cluster = Cluster::planned(2, "shutdown_delay = \"1h\"\n");
+    cluster.launch(0);
+    logs(&cluster, "forming the cluster").await;
+    assert!(cluster.sigterm(0).await.success());
+}
+
+#[tokio::test]
 async fn a_node_that_keeps_the_quorum_stops_only_when_the_others_can_do_without_it() {
     let mut cluster = Cluster::with(3, "shutdown_keeps_quorum = true\n").await;
     cluster.kill9(2);

@@ -371,6 +371,7 @@ impl Overview {
         let restored: Vec<NodeId> = restored.map(|peer| peer.id.clone()).collect();
         let moved =
             away().filter_map(|peer| Some((peer.id.clone(), starts.claimed_address(peer)?.into())));
+        let other_releases = away().filter(|peer| self.peers.has_other_release(peer));
         let down = self.down(look, &emptied);
         let mut starting = self.starting();
         // Don't also report a node with a lost disk as starting: that status comes from its empty replacement at the
@@ -396,6 +397,7 @@ impl Overview {
             emptied,
             restored,
             moved: moved.collect(),
+            other_releases: other_releases.map(|peer| peer.id.clone()).collect(),
             namesakes,
             given_up: lost.map(|node| node.id.clone()).collect(),
             lacks_consent: !state.features.is_loss_accepted(),

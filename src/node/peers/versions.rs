@@ -45,14 +45,21 @@ impl Peers {
         self.transport.version(address) == Release::PREVIOUS.messages.newest()
     }
 
+    /// Whether a peer runs a release that is incompatible with this node's.
+    pub(crate) fn has_other_release(&self, peer: &Peer) -> bool {
+        let address = peer.address();
+        match self.transport.condition(&address) {
+            Condition::Foreign => true,
+            Condition::Failing => false,
+            Condition::Good | Condition::Stalled => {
+                self.transport.version(&address) < self.sent_versions().oldest()
+            }
+        }
+    }
+
     /// Whether most nodes run releases that are incompatible with this node's.
     pub(crate) fn is_alone_for_its_release(&self, layout: &Layout) -> bool {
-        let is_foreign = |peer: &Peer| {
-            let address = peer.address();
-            self.transport.condition(&address) == Condition::Foreign
-                || self.transport.version(&address) < self.sent_versions().oldest()
-        };
-        layout.others().filter(|peer| is_foreign(peer)).count() > layout.peers.len() / 2
+        layout.others().filter(|peer| self.has_other_release(peer)).count() > layout.peers.len() / 2
     }
 
     /// Reports a node that runs, and can't work with this one. A starting node says that in its own words.

@@ -51,6 +51,9 @@ const DRIFT_WARNING_EVERY: Duration = Duration::from_secs(60);
 /// The lowest supported network bandwidth between nodes, in bytes per second.
 const SLOWEST_LINE: u64 = 2 << 20;
 
+/// Why a starting node does not serve, while it knows no particular reason.
+pub(crate) const STARTING: &str = "the node is starting; retry in a moment";
+
 /// The lifecycle phase of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
@@ -113,7 +116,7 @@ impl Runtime {
         (metrics, tracer): (Arc<Metrics>, Option<Tracer>),
         (release, process, instruments): (Release, Process, Instruments),
     ) -> Self {
-        let starting = Phase::Starting("the node is starting; retry in a moment".into());
+        let starting = Phase::Starting(STARTING.into());
         Self {
             release,
             memory: Memory::new(settings.max_in_flight_bytes),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::sleep;
 
-use super::world::{World, address, path};
+use super::world::{World, address, id, path};
 use crate::StartError;
 use starling_peer::messages::{Answer, Envelope, Refusal, Reply, Request, decode, encode};
 use starling_peer::{Caller, Handler};
@@ -105,7 +105,7 @@ async fn beside_an_old_node_nothing_changes_until_most_nodes_run_this_release() 
         assert!(world.why_not(1).contains("no way back"), "{}", world.why_not(1));
         assert_eq!(world.member(1).store.entries(Space::Meta), before);
 
-        world.start(&[2]).await;
+        world.start(&[2, 3]).await;
         world.within(5, "it serves", |world| world.serves(1)).await;
     }
 }
@@ -122,9 +122,28 @@ async fn waiting_nodes_change_nothing_when_the_last_old_node_stops() {
         sleep(MINUTE).await;
         assert!(!is_closed(&world, 1).await && !is_closed(&world, 2).await);
 
+        // That is how a rolling upgrade ends.
         world.launch(3).await;
+        sleep(MINUTE).await;
+        for i in 1..=3 {
+            assert!(!is_closed(&world, i).await && world.why_not(i).contains("no way back"), "{i}");
+        }
+
+        world.crash(1);
+        world.launch(1).await;
         world.within(40, "all serve", |world| (1..=3).all(|i| world.serves(i))).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_majority_waits_for_an_old_node_that_is_silent_for_a_moment() {
+    let (mut world, state) = stopped_at(4).await;
+    world.launch(1).await;
+    world.launch(2).await;
+    sleep(Duration::from_secs(5)).await;
+    run_old(&world, 3, old_versions()[1], &state);
+    sleep(MINUTE).await;
+    assert!(!is_closed(&world, 1).await && !is_closed(&world, 2).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -135,6 +154,10 @@ async fn an_old_node_that_returns_is_refused_and_reported() {
         run_old(&world, 3, versions, &state);
         world.settle().await;
         assert!(world.member(1).metrics.alarms("no-common-version") > 0);
+        let first = &world.member(1).node;
+        let layout = first.layout.get().unwrap();
+        let others = layout.others().filter(|peer| first.peers.has_other_release(peer));
+        assert_eq!(others.map(|peer| &peer.id).collect::<Vec<_>>(), [&id(3)]);
 
         let node = &state.nodes[2];
         let envelope = Envelope {

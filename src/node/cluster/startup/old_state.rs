@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::FirstState;
 use crate::greeting::question;
 use crate::peers::calls::PeerFailure;
+use crate::runtime::STARTING;
 use crate::start_error::StartError;
 use starling_peer::messages::{Answer, Refusal, Reply, Request};
 use starling_protocol::cluster::{ClusterNode, ClusterState, Standing};
@@ -21,14 +22,16 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a node without a majority looks for peers, before it takes all of them for stopped.
-const ALONE_FOR: Duration = Duration::from_secs(10);
+/// How long a node looks for silent peers, before it takes them for stopped.
+const LOOK_FOR: Duration = Duration::from_secs(10);
 
 /// What a peer runs.
 enum PeerRelease {
     /// It has a later state that is not old. So this node has only missed the end of an upgrade.
     AfterUpgrade(Box<ClusterState>),
     TooOld,
+    /// It runs this release, and waits because it has met an older one.
+    Waiting,
     This,
     Unknown,
 }
@@ -39,8 +42,11 @@ struct Survey {
     /// The latest state that is not old.
     later: Option<ClusterState>,
     too_old: Vec<NodeId>,
-    /// A majority of the voters runs this release. Other nodes that wait because of an older release don't count.
+    is_any_waiting: bool,
+    /// Most voters run this release, and have not met an older one.
     has_majority: bool,
+    /// The same holds for all nodes.
+    has_all: bool,
 }
 
 impl FirstState {
@@ -55,20 +61,27 @@ impl FirstState {
     ) -> Result<Option<ClusterState>, StartError> {
         let promised = self.disk.directory().promised_level().await?;
         let is_closed = promised >= stored.features.needed_level();
-        let alone_until = Instant::now() + ALONE_FOR;
+        let look_until = Instant::now() + LOOK_FOR;
+        // Where old nodes have run, the operator may be stopping them to copy all directories.
+        let mut needs_majority = false;
         let mut logged: Option<Vec<NodeId>> = None;
         loop {
-            let Survey { later, too_old, has_majority } = self.survey_releases(stored).await;
-            // After it has met old nodes, the operator may be stopping them to copy all directories.
-            let is_alone = logged.is_none() && Instant::now() >= alone_until;
-            if later.is_some() || is_closed || (too_old.is_empty() && (has_majority || is_alone)) {
+            let survey = self.survey_releases(stored).await;
+            let Survey { later, too_old, is_any_waiting, has_majority, has_all } = survey;
+            if !too_old.is_empty() {
+                self.has_met_old_release.store(true, Ordering::Relaxed);
+            }
+            needs_majority |= is_any_waiting || !too_old.is_empty();
+            let has_looked = has_all || Instant::now() >= look_until;
+            let may_close = too_old.is_empty() && has_looked && (has_majority || !needs_majority);
+            if later.is_some() || is_closed || may_close {
                 self.has_met_old_release.store(false, Ordering::Relaxed);
+                self.runtime.set_start_reason(STARTING);
                 return Ok(later);
             }
-            if too_old.is_empty() && logged.is_none() {
+            if !needs_majority {
                 self.runtime.set_start_reason("looking for nodes that still run an old release");
             } else if logged.as_ref() != Some(&too_old) {
-                self.has_met_old_release.store(true, Ordering::Relaxed);
                 let why = self.advice(stored, &too_old);
                 tracing::error!(why, "not serving");
                 self.runtime.set_start_reason(&why);
@@ -129,7 +142,8 @@ impl FirstState {
         let others: Vec<&ClusterNode> = stored.all_nodes().filter(|it| it.id != *own).collect();
         let releases = join_all(others.iter().map(|node| self.release_of(node, stored))).await;
         let mut survey = Survey::default();
-        let mut upgraded = vec![own];
+        let is_waiting = self.has_met_old_release.load(Ordering::Relaxed);
+        let mut upgraded = if is_waiting { Vec::new() } else { vec![own] };
         for (node, release) in others.into_iter().zip(releases) {
             match release {
                 PeerRelease::AfterUpgrade(state) => {
@@ -137,12 +151,14 @@ impl FirstState {
                     survey.later = both.max_by_key(|state| (state.recovery, state.epoch));
                 }
                 PeerRelease::TooOld => survey.too_old.push(node.id.clone()),
+                PeerRelease::Waiting => survey.is_any_waiting = true,
                 PeerRelease::This => upgraded.push(&node.id),
                 PeerRelease::Unknown => {}
             }
         }
         let upgraded_voters = stored.voters().filter(|voter| upgraded.contains(&&voter.id));
         survey.has_majority = upgraded_voters.count() > stored.voters().count() / 2;
+        survey.has_all = stored.all_nodes().all(|node| upgraded.contains(&&node.id));
         survey
     }
 
@@ -159,6 +175,7 @@ impl FirstState {
             Err(failure) if self.peers.has_failed_for_age(&address, &failure) => {
                 PeerRelease::TooOld
             }
+            Err(PeerFailure::Refused(Refusal::Later)) => PeerRelease::Waiting,
             Ok(_) | Err(PeerFailure::Refused(Refusal::NotServing)) => {
                 if self.peers.runs_previous_release(&address) {
                     PeerRelease::TooOld

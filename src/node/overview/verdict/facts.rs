@@ -31,6 +31,8 @@ pub(crate) struct Facts {
     pub restored: Vec<NodeId>,
     /// Nodes that call from a new address, at which they don't answer.
     pub moved: Vec<(NodeId, String)>,
+    /// Nodes that count as down because their release can't work with this node's.
+    pub other_releases: Vec<NodeId>,
     /// Nodes whose name is also used by a second process that waits to join.
     pub namesakes: Vec<NodeId>,
     /// Nodes that were declared lost in a forced recovery, or dead during a transition, and are still in the ring.

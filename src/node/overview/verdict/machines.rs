@@ -1,4 +1,4 @@
-//! Findings about one machine: a starting or sick node, a slow disk, a wrong clock, a dead link, differing settings.
+//! Findings about one machine: a starting or sick node, a slow disk, a wrong clock, a dead link, differing settings or releases.
 
 use super::words::{are, list, milliseconds};
 use super::{DifferingSetting, Facts, Finding, SickNode, UNREACHED};
@@ -187,4 +187,21 @@ pub(super) fn long_work(facts: &Facts) -> Option<Finding> {
         Finding::new(Severity::Info, "long-work", facts.data(), format!("{id} is {work}.{also}"));
     let command = Some("starling cluster status --tasks".into());
     Some(finding.because(why).advise("Details", "Each node lists its own work.", command))
+}
+
+/// Reports the nodes whose release can't work with this node's.
+pub(super) fn other_release(facts: &Facts) -> Option<Finding> {
+    if facts.other_releases.is_empty() {
+        return None;
+    }
+    let nodes = list(&facts.other_releases, "and");
+    let act = format!("The release on {nodes} can't work with that on {}: upgrade.", facts.this());
+    let (severity, data) = match facts.copies.without_quorum {
+        0 => (Severity::Warn, facts.data()),
+        _ => (Severity::Bad, UNREACHED),
+    };
+    let why = "These releases refuse each other's calls. At consistency=one, each side still serves its own copies.";
+    let finding = Finding::new(severity, "other-release", data, act).because(why);
+    let how = "Stop each node that has the older release, and start it with the newer one. See docs/upgrades.md.";
+    Some(finding.advise("Now", how, None))
 }

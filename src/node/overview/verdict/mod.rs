@@ -52,6 +52,7 @@ struct Finding {
 const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     losses::not_ready,
     certificates::expired,
+    machines::other_release,
     machines::quorum_is_starting,
     losses::cut_off,
     losses::no_quorum,
@@ -192,17 +193,19 @@ impl Facts {
         expired.map(|(node, _)| node)
     }
 
-    /// The nodes that are down, except running nodes that are only cut off by expired certificates.
+    /// The nodes that are down, except running nodes that are only cut off by expired certificates or by their release.
     fn stopped(&self) -> Vec<NodeId> {
         let has_expired = |node: &NodeId| self.expired().any(|expired| expired == node);
         if self.this.as_ref().is_some_and(has_expired) {
             return Vec::new();
         }
         let down = self.down.iter().map(|away| &away.node);
-        down.filter(|node| !has_expired(node)).cloned().collect()
+        down.filter(|node| !has_expired(node) && !self.other_releases.contains(node))
+            .cloned()
+            .collect()
     }
 
-    /// Whether nodes count as down only because of expired certificates.
+    /// Whether nodes count as down only because of expired certificates or of their release.
     fn is_kept_apart(&self) -> bool {
         !self.down.is_empty() && self.stopped().is_empty()
     }

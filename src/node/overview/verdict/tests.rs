@@ -470,6 +470,17 @@ fn a_running_transition_is_aborted_before_an_emptied_node_is_taken_back() {
 }
 
 #[test]
+fn a_node_with_an_old_release_is_not_taken_for_stopped_or_cut_off() {
+    let facts = Facts { down: down([3]), other_releases: ids([3]), ..well(3) };
+    let sentence =
+        "All data is safe. The release on node-3 can't work with that on node-1: upgrade.";
+    assert!(check(&facts, Severity::Warn, "other-release", sentence).also.is_empty());
+    let facts = Facts { other_releases: ids([2, 3]), ..without_quorum(3, [2, 3], &[2, 3]) };
+    let sentence = "Data can't be reached. The release on node-2 and node-3 can't work with that on node-1: upgrade.";
+    assert!(check(&facts, Severity::Bad, "other-release", sentence).also.is_empty());
+}
+
+#[test]
 fn no_restart_is_advised_for_a_starting_node() {
     let starting = |stage| vec![(ids([3]).remove(0), stage)];
     let facts = Facts { down: down([3]), starting: starting(StartStage::Opening), ..well(3) };
