@@ -50,7 +50,7 @@ pub(super) static TARGETS: [Target; 8] = [
 /// Upgrade requests, which open a peer connection.
 const UPGRADES: [&str; 2] = [
     "GET /v1/peer HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: starling-peer/1\r\nStarling-Lane: data\r\nStarling-Versions: 16-17\r\n\r\n",
-    "GET /v1/peer HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: starling-peer/1\r\nStarling-Lane: control\r\n\r\n",
+    "GET /v1/peer HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: starling-peer/1\r\nStarling-Lane: control\r\nStarling-Versions: 17-18\r\n\r\n",
 ];
 
 const SPOKEN: MessageVersions = Release::THIS.messages;
