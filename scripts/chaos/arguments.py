@@ -155,7 +155,12 @@ def parse(words: list[str]) -> Arguments:
         metavar="LIST",
         help="starts five nodes at each site, such as fra,nyc",
     )
-    add("--old-binary", type=parse_binary, metavar="FILE", help=f"the previous release for the nodes {OLD_NODES}")
+    add(
+        "--old-binary",
+        type=parse_binary,
+        metavar="FILE",
+        help=f"the previous release for the nodes {OLD_NODES}",
+    )
     add("--scenario", choices=SCENARIOS, metavar="NAME", help="plays one aimed fault in place of random ones")
     add(
         "--keep",
