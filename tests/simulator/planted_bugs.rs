@@ -7,8 +7,8 @@ use std::thread;
 
 use starling_node::PlantedBug;
 use starling_sim::scenario::{
-    Call, ClientPlan, EDITORS_FROM, FINDERS_FROM, FREE_KEYS, Fault, PLOT_COUNT, PLOTS_FROM,
-    PlannedFault, SESSIONS_FROM, Scenario, Step, With,
+    Action, Call, ClientPlan, EDITORS_FROM, FINDERS_FROM, FREE_KEYS, Fault, PLOT_COUNT, PLOTS_FROM,
+    PlannedAction, PlannedFault, SESSIONS_FROM, Scenario, Step, With,
 };
 use starling_sim::sick::SICK_FROM;
 use starling_sim::{Options, exact, run};
@@ -32,6 +32,10 @@ const ALARMING: PlantedBug = PlantedBug::LeftoversTakenIn;
 /// scenario does that, so the search varies only the timing of this one.
 const THERE_AND_BACK: u64 = 646;
 
+/// These bugs show when a bucket's `n` shrinks while its replicas differ. The search plays only such scenarios.
+const OF_SHRINKING: [PlantedBug; 2] =
+    [PlantedBug::FinishWithoutAllPasses, PlantedBug::ShrinkWithoutTakeIn];
+
 /// The seeds to try for a bug. At least one of them must reveal it.
 fn seeds_for(bug: PlantedBug) -> Range<u64> {
     if PlantedBug::OF_CHANGES.contains(&bug) {
@@ -48,6 +52,8 @@ fn seeds_for(bug: PlantedBug) -> Range<u64> {
         SESSIONS_FROM..SESSIONS_FROM + 200
     } else if PlantedBug::OF_SICK_NODES.contains(&bug) {
         SICK_FROM..SICK_FROM + 200
+    } else if OF_SHRINKING.contains(&bug) {
+        0..5_000
     } else if bug == PlantedBug::PurgeWithoutProof {
         // The purge has to overtake the repair of a replica that has missed a deletion, which few seeds bring about.
         0..1_000
@@ -93,7 +99,18 @@ fn outage(seed: u64) -> Scenario {
     }
 }
 
+fn only_shrinks(scenario: &Scenario) -> bool {
+    let is_resize = matches!(
+        scenario.operators[..],
+        [PlannedAction { action: Action::Resize { n: 3, .. }, .. }]
+    );
+    is_resize && scenario.replication_factor == 5
+}
+
 fn finds(seed: u64, bug: PlantedBug) -> bool {
+    if OF_SHRINKING.contains(&bug) && !only_shrinks(&Scenario::from_seed(seed)) {
+        return false;
+    }
     let options = Options { bug: Some(bug), ..Options::default() };
     let is_exact = PlantedBug::OF_EXACT_BUCKETS.contains(&bug)
         || PlantedBug::OF_SICK_NODES.contains(&bug)
