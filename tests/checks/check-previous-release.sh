@@ -120,8 +120,8 @@ heading "the clients of $1"
 mkdir "$WORK/old"
 # New dates make cargo build the test again. Its cached program has the path of an earlier run.
 git -C "$ROOT" archive "$1" | tar --extract --touch --directory "$WORK/old"
-# One case has a bound on a field that the edit's result lacks. Feature level 6 refuses that: the changelog has the upgrade step.
-cp "$ROOT/clients/behaviours/cluster/expect.json" "$WORK/old/clients/behaviours/cluster"
+# One step has a bound on a field that the edit's result lacks. Feature level 6 refuses that, so follow the changelog's step.
+sed -i 's|"expect": {}, "at_least"|"expect": {}, "increment": {"/left": 0}, "at_least"|' "$WORK/old/clients/behaviours/cluster/expect.json"
 python3 -m venv "$WORK/venv"
 "$WORK/venv/bin/pip" install --quiet --disable-pip-version-check "$WORK/old/clients/python[test]"
 (cd "$WORK/old/clients/python" && "$WORK/venv/bin/pytest" -q -m cluster)
