@@ -38,7 +38,7 @@ impl StatedHealth {
         *self.notice.lock()
     }
 
-    /// What the node's disk has room for, as far as the node has said.
+    /// The free space that the node has last announced.
     #[inline]
     pub(crate) fn room(&self) -> DiskRoom {
         let full = self.may_be_full.load(Ordering::Relaxed).then(|| *self.full.lock()).flatten();

@@ -25,7 +25,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node looks for silent peers, before it takes them for stopped.
 const LOOK_FOR: Duration = Duration::from_secs(10);
 
-/// What a peer runs.
+/// The release of a peer, as its response shows it.
 enum PeerRelease {
     /// It has a later state that is not old. So this node has only missed the end of an upgrade.
     AfterUpgrade(Box<ClusterState>),

@@ -15,7 +15,7 @@ pub(crate) struct Facts {
     pub this: Option<NodeId>,
     /// The names of all nodes that hold data or vote, this node first.
     pub nodes: Vec<NodeId>,
-    /// Those of `nodes` that may stop now.
+    /// The nodes that may stop now.
     pub may_stop: Vec<NodeId>,
     /// Why this node's view of its peers is not reliable yet.
     pub unready: Option<String>,
