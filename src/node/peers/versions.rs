@@ -69,8 +69,8 @@ impl Peers {
         }
         self.runtime.metrics.alarm("no-common-version");
         if self.other_releases.lock().insert(address.clone()) {
-            let release = self.runtime.release.version;
-            tracing::error!(peer = %address, release, "a peer's release can't work with this one. Run the newer release on both nodes");
+            let own_release = self.runtime.release.version;
+            tracing::error!(peer = %address, own_release, "a peer's release can't work with this one. Run the newer release on both nodes");
         }
     }
 }

@@ -122,6 +122,10 @@ impl Refill {
             if *self.runtime.phase.borrow() != Phase::Serving {
                 break;
             }
+            // It may have been handed over and dropped since the round began.
+            if !self.replica.vnodes.is_incomplete(vnode) {
+                continue;
+            }
             let before = fetched;
             // The size of a vnode is unknown, so only the count moves within a large one.
             let mut advance = |page: PageCounts| {
@@ -211,6 +215,8 @@ impl Refill {
             if self.reach.must_fetch_again(layout, peer, vnode, page.purge).await? {
                 continue;
             }
+            // A dropped vnode has forgotten its promises, so the page's purge number would look like a loss.
+            anyhow::ensure!(vnodes.is_incomplete(vnode), "it was dropped meanwhile");
             // The merge of a record does this too, but a page may have none.
             if page.purge > vnodes.purge_number(vnode) {
                 self.replica.meet_purge_number(vnode, page.purge).await?;

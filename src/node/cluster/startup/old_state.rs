@@ -193,8 +193,8 @@ impl FirstState {
             format!("stop all nodes, copy their data directories, and start all with {release}");
         if too_old.is_empty() {
             return format!(
-                "the nodes with an old release have stopped, and this node has changed nothing. It goes on once most nodes \
-                 are started again with {release}, and then there is no way back. So first {after_a_stop}"
+                "the nodes with an old release have stopped, and this node has changed nothing. After the next start of \
+                 any node with {release}, there may be no way back. So first {after_a_stop}"
             );
         }
         let names: Vec<&str> = too_old.iter().map(NodeId::as_str).collect();
