@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::time::{Instant, sleep};
 
 /// The binary under test.
@@ -88,7 +88,7 @@ impl Process {
 
     pub(crate) fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(self.child.id().cast_signed()).expect("a process id");
-        kill_process(pid, signal).expect("a child can be signalled");
+        signal_child(pid, signal);
     }
 
     /// The status, if it has ended.
@@ -137,5 +137,14 @@ pub(crate) async fn eventually<F: Future<Output = bool>>(
     while !holds().await {
         assert!(begun.elapsed() < within, "not within {within:?}: {what}");
         sleep((begun.elapsed() / 10).clamp(POLL, 10 * POLL)).await;
+    }
+}
+
+/// Signals a child. After SIGSTOP, waits until all its threads have stopped: on a busy machine, they can still serve a request.
+pub(crate) fn signal_child(pid: Pid, signal: Signal) {
+    kill_process(pid, signal).expect("a child can be signalled");
+    if signal == Signal::STOP {
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(pid), options).expect("an own child");
     }
 }

@@ -20,7 +20,7 @@ use axum::Router;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal};
 use serde_json::{Map, Value, json};
 use tempfile::{NamedTempFile, TempDir};
 use time::OffsetDateTime;
@@ -33,7 +33,7 @@ use tokio::task::block_in_place;
 use super::{Shell, files_below};
 use crate::cluster::Cluster;
 use crate::http::{Request, ask};
-use crate::process::eventually;
+use crate::process::{eventually, signal_child};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -63,7 +63,7 @@ impl Follower {
 
     fn signal(&self, signal: Signal) {
         let id = self.process.id().and_then(|id| Pid::from_raw(id as i32));
-        kill_process(id.expect("it runs"), signal).expect("it gets the signal");
+        signal_child(id.expect("it runs"), signal);
     }
 
     pub(super) async fn stop(mut self) {
