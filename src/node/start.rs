@@ -3,7 +3,7 @@
 //! ```text
 //! open      check the data directory's owner and the settings for access, and determine this start's number
 //!   ▼
-//! wait      with a state below feature level 5: until no peer runs an older release
+//! wait      with a state below feature level 5: until most nodes run this release, and none an older one
 //!   ▼
 //! claim     exit if another process runs on a copy of the directory
 //!   ▼

@@ -77,17 +77,18 @@ async fn a_stopped_cluster_serves_without_one_node_and_raises_its_level_without_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lone_node_opens_once_it_has_looked_for_the_others() {
+async fn a_lone_node_changes_nothing_until_most_nodes_run_this_release() {
     let (mut world, _) = stopped_at(4).await;
     world.launch(1).await;
-    sleep(Duration::from_secs(5)).await;
+    sleep(MINUTE).await;
     assert!(!is_closed(&world, 1).await);
-    world.within(30, "it serves", |world| world.serves(1)).await;
-    assert!(world.get_at(1, &path("b", "k"), Level::One).await.is_ok());
+    assert!(world.why_not(1).contains("node-2, node-3"), "{}", world.why_not(1));
+    world.start(&[2]).await;
+    world.within(5, "it serves", |world| world.serves(1)).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn beside_an_old_node_nothing_changes_until_most_nodes_run_this_release() {
+async fn beside_an_old_node_nothing_changes_until_all_nodes_were_stopped() {
     for versions in old_versions() {
         let (mut world, state) = stopped_at(4).await;
         let disk = world.take_disk(1);
@@ -99,10 +100,13 @@ async fn beside_an_old_node_nothing_changes_until_most_nodes_run_this_release() 
         let why = world.why_not(1);
         assert!(why.contains("level 4") && why.contains("on node-3"), "{why}");
 
-        // The operator stops the old node, and may now copy the directories.
+        // The operator stops the old node in order to copy the directories, and a supervisor restarts the waiting one.
         world.network.detach(&address(3));
         sleep(MINUTE).await;
-        assert!(world.why_not(1).contains("no way back"), "{}", world.why_not(1));
+        assert!(world.why_not(1).contains("stop all nodes"), "{}", world.why_not(1));
+        world.crash(1);
+        world.launch(1).await;
+        sleep(MINUTE).await;
         assert_eq!(world.member(1).store.entries(Space::Meta), before);
 
         world.start(&[2, 3]).await;
@@ -111,7 +115,7 @@ async fn beside_an_old_node_nothing_changes_until_most_nodes_run_this_release() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_nodes_change_nothing_when_the_last_old_node_stops() {
+async fn a_rolling_upgrade_and_a_rolling_restart_change_nothing() {
     for versions in old_versions() {
         let (mut world, state) = stopped_at(4).await;
         run_old(&world, 3, versions, &state);
@@ -119,19 +123,39 @@ async fn waiting_nodes_change_nothing_when_the_last_old_node_stops() {
         world.launch(2).await;
         sleep(MINUTE).await;
         world.network.detach(&address(3));
-        sleep(MINUTE).await;
-        assert!(!is_closed(&world, 1).await && !is_closed(&world, 2).await);
-
-        // That is how a rolling upgrade ends.
         world.launch(3).await;
+        for i in 1..=3 {
+            sleep(MINUTE).await;
+            world.crash(i);
+            world.launch(i).await;
+        }
         sleep(MINUTE).await;
         for i in 1..=3 {
-            assert!(!is_closed(&world, i).await && world.why_not(i).contains("no way back"), "{i}");
+            assert!(!is_closed(&world, i).await, "{i}");
+            assert!(world.why_not(i).contains("stop all nodes"), "{}", world.why_not(i));
         }
 
-        world.crash(1);
-        world.launch(1).await;
-        world.within(40, "all serve", |world| (1..=3).all(|i| world.serves(i))).await;
+        (1..=3).for_each(|i| world.crash(i));
+        world.start(&[1, 2, 3]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn once_a_peer_has_closed_its_directory_the_advice_is_to_go_on() {
+    for versions in old_versions() {
+        let (mut world, state) = stopped_at(4).await;
+        world.start(&[1, 3]).await;
+        world.stop(3).await;
+        // The operator has put a copy back, and started the older release on it.
+        run_old(&world, 3, versions, &state);
+        world.launch(2).await;
+        sleep(MINUTE).await;
+        let why = world.why_not(2);
+        assert!(why.contains("node-1 can no longer go back") && !why.contains("0.6.0"), "{why}");
+        assert!(!is_closed(&world, 2).await);
+
+        world.network.detach(&address(3));
+        world.within(20, "it serves", |world| world.serves(2)).await;
     }
 }
 

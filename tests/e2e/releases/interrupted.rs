@@ -126,17 +126,32 @@ async fn a_node_that_missed_the_last_raise_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_missed_the_last_raise_keeps_its_way_back_if_all_start_at_once() {
+async fn a_node_that_missed_the_last_raise_keeps_its_way_back_if_it_starts_first() {
     let fixture = Fixture::named("interrupted/missed-raise");
     let mut cluster = fixture.cluster().await;
     let clock = fixture.clock(&cluster);
-    launch(&mut cluster, &[THIRD, 0, 1], &clock).await;
+    cluster.launch_under(THIRD, &clock.each_ref().map(|(name, value)| (*name, value.as_path())));
+    eventually("it names the silent nodes", PATIENCE, || async {
+        cluster.nodes[THIRD].log().contains("Not responding: node-1, node-2")
+    })
+    .await;
+    launch(&mut cluster, &[0, 1], &clock).await;
     let view = || async { get(&cluster, "cluster").await.expect(200).json() };
     eventually("the upgrade waits for its hold", PATIENCE, || async {
         view().await["upgrade"]["hold_seconds"].is_u64()
     })
     .await;
     assert_eq!(view().await["feature_level"], 5);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_directory_of_an_old_cluster_opens_as_a_new_cluster() {
+    let fixture = Fixture::named("0.4.0");
+    let mut cluster = fixture.cluster().await;
+    cluster.launch_with(0, &["--new-cluster", "rest", "--missing", "node-2,node-3"]);
+    cluster.wait_ready().await;
+    let read = get(&cluster, "kv/files/3?consistency=one").await;
+    assert_eq!(read.expect(200).text(), "value 3");
 }
 
 /// Starts a site, and checks that it serves its own writes.

@@ -45,8 +45,8 @@ pub(crate) struct FirstState {
     /// The copied folders of a new cluster are not merged yet.
     pub is_merging: AtomicBool,
     is_candidate: AtomicBool,
-    /// The node waits with an old state, and has met an older release.
-    has_met_old_release: AtomicBool,
+    /// The node has an old state, and has met an older release or another held node. It waits until it is stopped.
+    is_held: AtomicBool,
     begun: Instant,
 }
 
@@ -64,7 +64,7 @@ impl FirstState {
             formation: Mutex::default(),
             callers: Mutex::default(),
             is_candidate: AtomicBool::new(false),
-            has_met_old_release: AtomicBool::new(false),
+            is_held: AtomicBool::new(false),
             begun: Instant::now(),
         }
     }

@@ -1,7 +1,7 @@
 //! The start with an *old* cluster state, whose stored feature level is below 5 (correctness, section 23).
 //!
 //! The node applies the rules of level 5 to such a state. Earlier releases would apply those of the stored level. So the
-//! node waits while one of them runs, and then closes its data directory to them.
+//! node waits until the cluster has been stopped and most nodes run this release. It then closes its data directory.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -30,10 +30,13 @@ enum PeerRelease {
     /// It has a later state that is not old. So this node has only missed the end of an upgrade.
     AfterUpgrade(Box<ClusterState>),
     TooOld,
-    /// It runs this release, and waits because it has met an older one.
-    Waiting,
-    This,
-    Unknown,
+    /// It runs this release, and has closed its directory.
+    Closed,
+    /// It runs this release, and waits until all nodes have been stopped.
+    Held,
+    /// It runs this release, and is looking for its peers too.
+    Starting,
+    Silent,
 }
 
 /// The responses to one round of questions.
@@ -42,11 +45,16 @@ struct Survey {
     /// The latest state that is not old.
     later: Option<ClusterState>,
     too_old: Vec<NodeId>,
-    is_any_waiting: bool,
-    /// Most voters run this release, and have not met an older one.
-    has_majority: bool,
-    /// The same holds for all nodes.
-    has_all: bool,
+    closed: Vec<NodeId>,
+    silent: Vec<NodeId>,
+    is_any_held: bool,
+}
+
+impl Survey {
+    fn has_majority(&self, stored: &ClusterState) -> bool {
+        let present = stored.voters().filter(|voter| !self.silent.contains(&voter.id));
+        present.count() > stored.voters().count() / 2
+    }
 }
 
 impl FirstState {
@@ -62,30 +70,28 @@ impl FirstState {
         let promised = self.disk.directory().promised_level().await?;
         let is_closed = promised >= stored.features.needed_level();
         let look_until = Instant::now() + LOOK_FOR;
-        // Where old nodes have run, the operator may be stopping them to copy all directories.
-        let mut needs_majority = false;
-        let mut logged: Option<Vec<NodeId>> = None;
+        let mut logged = String::new();
         loop {
             let survey = self.survey_releases(stored).await;
-            let Survey { later, too_old, is_any_waiting, has_majority, has_all } = survey;
-            if !too_old.is_empty() {
-                self.has_met_old_release.store(true, Ordering::Relaxed);
+            if survey.later.is_some() || is_closed {
+                return Ok(self.end_wait(survey.later));
             }
-            needs_majority |= is_any_waiting || !too_old.is_empty();
-            let has_looked = has_all || Instant::now() >= look_until;
-            let may_close = too_old.is_empty() && has_looked && (has_majority || !needs_majority);
-            if later.is_some() || is_closed || may_close {
-                self.has_met_old_release.store(false, Ordering::Relaxed);
-                self.runtime.set_start_reason(STARTING);
-                return Ok(later);
+            if !survey.too_old.is_empty() || survey.is_any_held {
+                self.is_held.store(true, Ordering::Relaxed);
             }
-            if !needs_majority {
+            let is_held = self.is_held.load(Ordering::Relaxed);
+            let has_looked = survey.silent.is_empty() || Instant::now() >= look_until;
+            let may_be_first = !is_held && has_looked && survey.has_majority(stored);
+            if survey.too_old.is_empty() && (may_be_first || !survey.closed.is_empty()) {
+                return Ok(self.end_wait(None));
+            }
+            let why = self.advice(stored, &survey);
+            if !is_held && !has_looked {
                 self.runtime.set_start_reason("looking for nodes that still run an old release");
-            } else if logged.as_ref() != Some(&too_old) {
-                let why = self.advice(stored, &too_old);
+            } else if why != logged {
                 tracing::error!(why, "not serving");
                 self.runtime.set_start_reason(&why);
-                logged = Some(too_old);
+                logged = why;
             }
             sleep(ASK_EVERY).await;
             if self.runtime.phase.borrow().is_over() {
@@ -93,6 +99,12 @@ impl FirstState {
                 std::future::pending::<()>().await;
             }
         }
+    }
+
+    fn end_wait(&self, later: Option<ClusterState>) -> Option<ClusterState> {
+        self.is_held.store(false, Ordering::Relaxed);
+        self.runtime.set_start_reason(STARTING);
+        later
     }
 
     /// Stores the state that replaces the old one. Without one, locks out all earlier releases.
@@ -122,19 +134,20 @@ impl FirstState {
         Ok(stored)
     }
 
-    /// Tells a peer with an old state this node's state, also before this node has begun to use it.
+    /// Tells a peer with an old state this node's state, also before this node has begun to use it. An old state is told
+    /// only once the directory is closed.
     pub(crate) fn answer_stored_state(&self) -> Reply {
         if self.layout.get().is_some() {
             return self.epochs.answer_state(None);
         }
-        // Nodes that only wait must not form a majority when the operator stops the last old node.
-        if self.has_met_old_release.load(Ordering::Relaxed) {
+        if self.is_held.load(Ordering::Relaxed) {
             return Err(Refusal::Later);
         }
         let opened = &self.runtime.opened;
         // Not all survivors may have stored a forced recovery yet.
-        let decided = opened.state.clone().filter(|_| opened.recovery.is_none());
-        Ok(Answer::State(Box::new(decided.ok_or(Refusal::NotServing)?)))
+        let decided = opened.state.as_ref().filter(|_| opened.recovery.is_none());
+        let told = decided.filter(|state| !state.features.is_old()).ok_or(Refusal::NotServing)?;
+        Ok(Answer::State(Box::new(told.clone())))
     }
 
     async fn survey_releases(&self, stored: &ClusterState) -> Survey {
@@ -142,8 +155,6 @@ impl FirstState {
         let others: Vec<&ClusterNode> = stored.all_nodes().filter(|it| it.id != *own).collect();
         let releases = join_all(others.iter().map(|node| self.release_of(node, stored))).await;
         let mut survey = Survey::default();
-        let is_waiting = self.has_met_old_release.load(Ordering::Relaxed);
-        let mut upgraded = if is_waiting { Vec::new() } else { vec![own] };
         for (node, release) in others.into_iter().zip(releases) {
             match release {
                 PeerRelease::AfterUpgrade(state) => {
@@ -151,19 +162,17 @@ impl FirstState {
                     survey.later = both.max_by_key(|state| (state.recovery, state.epoch));
                 }
                 PeerRelease::TooOld => survey.too_old.push(node.id.clone()),
-                PeerRelease::Waiting => survey.is_any_waiting = true,
-                PeerRelease::This => upgraded.push(&node.id),
-                PeerRelease::Unknown => {}
+                PeerRelease::Closed => survey.closed.push(node.id.clone()),
+                PeerRelease::Held => survey.is_any_held = true,
+                PeerRelease::Starting => {}
+                PeerRelease::Silent => survey.silent.push(node.id.clone()),
             }
         }
-        let upgraded_voters = stored.voters().filter(|voter| upgraded.contains(&&voter.id));
-        survey.has_majority = upgraded_voters.count() > stored.voters().count() / 2;
-        survey.has_all = stored.all_nodes().all(|node| upgraded.contains(&&node.id));
         survey
     }
 
     async fn release_of(&self, node: &ClusterNode, stored: &ClusterState) -> PeerRelease {
-        let Some(address) = self.peers.starts.address_of(node) else { return PeerRelease::Unknown };
+        let Some(address) = self.peers.starts.address_of(node) else { return PeerRelease::Silent };
         let ask = |deadline| question(node.incarnation, Request::State, deadline);
         match self.peers.call_once_found(&address, ASK_TIMEOUT, ask).await {
             Ok(Answer::State(state))
@@ -175,35 +184,54 @@ impl FirstState {
             Err(failure) if self.peers.has_failed_for_age(&address, &failure) => {
                 PeerRelease::TooOld
             }
-            Err(PeerFailure::Refused(Refusal::Later)) => PeerRelease::Waiting,
-            Ok(_) | Err(PeerFailure::Refused(Refusal::NotServing)) => {
-                if self.peers.runs_previous_release(&address) {
-                    PeerRelease::TooOld
-                } else {
-                    PeerRelease::This
-                }
+            Ok(_) | Err(PeerFailure::Refused(Refusal::NotServing))
+                if self.peers.runs_previous_release(&address) =>
+            {
+                PeerRelease::TooOld
             }
-            Err(_) => PeerRelease::Unknown,
+            Ok(Answer::State(state)) if state.features.is_old() => PeerRelease::Closed,
+            Ok(_) | Err(PeerFailure::Refused(Refusal::NotServing)) => PeerRelease::Starting,
+            Err(PeerFailure::Refused(Refusal::Later)) => PeerRelease::Held,
+            Err(_) => PeerRelease::Silent,
         }
     }
 
-    fn advice(&self, stored: &ClusterState, too_old: &[NodeId]) -> String {
+    fn advice(&self, stored: &ClusterState, survey: &Survey) -> String {
         let release = self.runtime.release.version;
-        let after_a_stop =
-            format!("stop all nodes, copy their data directories, and start all with {release}");
-        if too_old.is_empty() {
-            return format!(
-                "the nodes with an old release have stopped, and this node has changed nothing. After the next start of \
-                 any node with {release}, there may be no way back. So first {after_a_stop}"
-            );
-        }
-        let names: Vec<&str> = too_old.iter().map(NodeId::as_str).collect();
-        format!(
-            "the cluster has feature level {}, so release {release} can't work beside the older one on {}. This node has \
-             changed nothing. Stop it, go back to its previous release, and finish the upgrade to 0.6.0 first. Or \
-             {after_a_stop}. See docs/upgrades.md",
-            stored.features.stored_level(),
-            names.join(", ")
-        )
+        let level = stored.features.stored_level();
+        let too_old = names(&survey.too_old);
+        let after_a_stop = format!(
+            "stop all nodes, also this one. Then copy their data directories, and start all with {release}"
+        );
+        let advice = if !survey.closed.is_empty() {
+            format!(
+                "an older release still runs on {too_old}, and {} can no longer go back to it. Stop the older release, and \
+                 start {release} in its place. This node then goes on by itself",
+                names(&survey.closed)
+            )
+        } else if !survey.too_old.is_empty() {
+            format!(
+                "the cluster has feature level {level}, so release {release} can't work beside the older one on {too_old}. \
+                 This node has changed nothing. Stop it, go back to its previous release, and finish the upgrade to 0.6.0 \
+                 first. Or {after_a_stop}"
+            )
+        } else if self.is_held.load(Ordering::Relaxed) {
+            format!(
+                "the cluster has feature level {level}, and has not been stopped as a whole since an older release ran. This \
+                 node has changed nothing. To upgrade, {after_a_stop}"
+            )
+        } else {
+            format!(
+                "the cluster has feature level {level}, so this node changes nothing until most nodes run {release}. Copy the \
+                 data directories first, because there is then no way back. Not responding: {}. If they are gone for good, \
+                 start the others with --new-cluster and --missing",
+                names(&survey.silent)
+            )
+        };
+        format!("{advice}. See docs/upgrades.md")
     }
+}
+
+fn names(nodes: &[NodeId]) -> String {
+    nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
 }
