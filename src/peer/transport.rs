@@ -86,6 +86,11 @@ pub trait Transport: Send + Sync + 'static {
         self.condition(to) == Condition::Failing
     }
 
+    /// Whether a process accepted the last connection, which then failed on TLS or on the cluster's secret.
+    fn has_other_credentials(&self, _to: &PeerAddress) -> bool {
+        false
+    }
+
     /// Ends the reconnect backoff, so that a restarted peer is reachable at once. Call it when the peer has contacted
     /// this node.
     fn heard_from(&self, _peer: &PeerAddress) {}

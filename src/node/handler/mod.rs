@@ -245,7 +245,16 @@ impl Node {
 
     /// Handles requests from nodes with another cluster state, or none.
     async fn reply_in_any_state(self: &Arc<Self>, envelope: Envelope, caller: &Caller) -> Reply {
-        if !self.greetings.claim.is_kept() && !Greetings::is_question(&envelope) {
+        if let Request::Greet(greeting) = &envelope.request
+            && let Some(address) = &greeting.report.address
+        {
+            self.first_state.note_caller(address.as_str());
+        }
+        // Nodes with old states claim their directories only after they have found each other.
+        let is_old = || self.runtime.opened.state.as_ref().is_some_and(|it| it.features.is_old());
+        let needs_no_claim = Greetings::is_question(&envelope)
+            || (matches!(envelope.request, Request::Survey(_)) && is_old());
+        if !self.greetings.claim.is_kept() && !needs_no_claim {
             self.greetings.wait_for_claim(deadline_of(&envelope)).await?;
         }
         let (epochs, candidates) = (&self.cluster.epochs, &self.cluster.candidates);
@@ -258,12 +267,7 @@ impl Node {
                 self.greetings.answer_question(&envelope, hello).await
             }
             Request::Hello(_) => self.greetings.answer_hello(&envelope),
-            Request::Greet(greeting) => {
-                if let Some(address) = &greeting.report.address {
-                    self.first_state.note_caller(address.as_str());
-                }
-                self.greetings.answer_greeting(&envelope, greeting).await
-            }
+            Request::Greet(greeting) => self.greetings.answer_greeting(&envelope, greeting).await,
             // A rebuilt node has the address of its lost disk, but must not respond in that disk's name.
             Request::PurgeNumbers | Request::State
                 if envelope.to.is_some_and(|to| to != self.runtime.opened.identity.incarnation) =>

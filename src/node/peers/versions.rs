@@ -40,6 +40,15 @@ impl Peers {
             || (*failure == PeerFailure::WrongAnswer && self.runs_previous_release(address))
     }
 
+    /// Whether a call has failed because the process at the address has other TLS settings, or another secret.
+    pub(crate) fn has_failed_for_credentials(
+        &self,
+        address: &PeerAddress,
+        failure: &PeerFailure,
+    ) -> bool {
+        failure.is_for_credentials() || self.transport.has_other_credentials(address)
+    }
+
     /// Whether the last connection to an address spoke the version of the previous release.
     pub(crate) fn runs_previous_release(&self, address: &PeerAddress) -> bool {
         self.transport.version(address) == Release::PREVIOUS.messages.newest()

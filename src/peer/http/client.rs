@@ -175,6 +175,10 @@ impl Transport for HttpTransport {
         self.of_known(to, |peer| peer.is_refused()).unwrap_or_default()
     }
 
+    fn has_other_credentials(&self, to: &PeerAddress) -> bool {
+        self.of_known(to, |peer| peer.has_other_credentials()).unwrap_or_default()
+    }
+
     fn heard_from(&self, peer: &PeerAddress) {
         if let Some(peer) = self.known(peer) {
             peer.breaker().retry_now();

@@ -32,6 +32,8 @@ pub(super) struct Peer {
     version: AtomicU8,
     /// The last failed connection attempt has timed out.
     has_timed_out: AtomicBool,
+    /// The last failed attempt reached a process, and ended on TLS or on the secret.
+    has_failed_handshake: AtomicBool,
     /// The last error about credentials that was logged.
     mistrust: Mutex<Option<String>>,
     /// Whether the peer proved its credentials on its latest connection. `None` before the first one.
@@ -58,6 +60,7 @@ impl Peer {
             breaker: Breaker::new(&options, jitter),
             version: AtomicU8::new(options.versions.newest()),
             has_timed_out: AtomicBool::new(false),
+            has_failed_handshake: AtomicBool::new(false),
             mistrust: Mutex::default(),
             is_proven: Mutex::default(),
             requires_proof,
@@ -122,6 +125,8 @@ impl Peer {
     /// repeats the previous one.
     pub(super) fn note_failure(&self, error: &DialError) {
         self.has_timed_out.store(matches!(error, DialError::TimedOut), Ordering::Relaxed);
+        let has_failed_handshake = matches!(error, DialError::Tls(_)) || error.is_for_credentials();
+        self.has_failed_handshake.store(has_failed_handshake, Ordering::Relaxed);
         if matches!(error, DialError::NoCommonVersion) {
             self.spoke(NO_COMMON_VERSION);
         } else if self.is_foreign() {
@@ -212,6 +217,10 @@ impl Peer {
 
     pub(super) fn is_refused(&self) -> bool {
         self.condition() == Condition::Failing && !self.has_timed_out.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn has_other_credentials(&self) -> bool {
+        self.condition() == Condition::Failing && self.has_failed_handshake.load(Ordering::Relaxed)
     }
 
     pub(super) fn statistics(&self) -> PeerStatistics {

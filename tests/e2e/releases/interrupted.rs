@@ -11,6 +11,7 @@ use super::{Fixture, launch};
 use crate::cluster::Cluster;
 use crate::http::Request;
 use crate::load::reached;
+use crate::ports::Port;
 use crate::process::eventually;
 use crate::site_commands::SiteShell;
 
@@ -152,6 +153,24 @@ async fn the_last_directory_of_an_old_cluster_opens_as_a_new_cluster() {
     cluster.wait_ready().await;
     let read = get(&cluster, "kv/files/3?consistency=one").await;
     assert_eq!(read.expect(200).text(), "value 3");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopped_nodes_find_each_other_at_new_addresses() {
+    let fixture = Fixture::named("0.5.0");
+    let mut cluster = fixture.cluster().await;
+    let clock = fixture.clock(&cluster);
+    // The first node stays, and knows only the old addresses of the others.
+    for moved in [1, THIRD] {
+        cluster.nodes[moved].peer = Port::any();
+    }
+    for moved in [1, THIRD] {
+        cluster.write_settings(moved, "");
+    }
+    launch(&mut cluster, &[1, THIRD], &clock).await;
+    launch(&mut cluster, &[0], &clock).await;
+    finish_upgrade(&cluster).await;
+    assert_values(&cluster, "files").await;
 }
 
 /// Starts a site, and checks that it serves its own writes.

@@ -87,7 +87,7 @@ impl FirstState {
     }
 
     /// Queries the configured addresses, and all nodes that have called this node or one of those addresses.
-    async fn survey(&self) -> Newcomers {
+    pub(super) async fn survey(&self) -> Newcomers {
         if self.runtime.phase.borrow().is_over() {
             // The process is ending. Returning would look as if a cluster had formed.
             std::future::pending::<()>().await;

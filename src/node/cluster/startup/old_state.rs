@@ -14,6 +14,7 @@ use crate::greeting::question;
 use crate::peers::calls::PeerFailure;
 use crate::runtime::STARTING;
 use crate::start_error::StartError;
+use starling_peer::PeerAddress;
 use starling_peer::messages::{Answer, Refusal, Reply, Request};
 use starling_protocol::cluster::{ClusterNode, ClusterState, Standing};
 use starling_types::NodeId;
@@ -36,6 +37,8 @@ enum PeerRelease {
     Held,
     /// It runs this release, and is looking for its peers too.
     Starting,
+    /// It runs, but its TLS or its secret hides its release.
+    Locked,
     Silent,
 }
 
@@ -46,6 +49,7 @@ struct Survey {
     later: Option<ClusterState>,
     too_old: Vec<NodeId>,
     closed: Vec<NodeId>,
+    locked: Vec<NodeId>,
     silent: Vec<NodeId>,
     is_any_held: bool,
 }
@@ -76,7 +80,7 @@ impl FirstState {
             if survey.later.is_some() || is_closed {
                 return Ok(self.end_wait(survey.later));
             }
-            if !survey.too_old.is_empty() || survey.is_any_held {
+            if !survey.too_old.is_empty() || !survey.locked.is_empty() || survey.is_any_held {
                 self.is_held.store(true, Ordering::Relaxed);
             }
             let is_held = self.is_held.load(Ordering::Relaxed);
@@ -94,10 +98,6 @@ impl FirstState {
                 logged = why;
             }
             sleep(ASK_EVERY).await;
-            if self.runtime.phase.borrow().is_over() {
-                // The process is ending. Returning would close the directory.
-                std::future::pending::<()>().await;
-            }
         }
     }
 
@@ -153,7 +153,15 @@ impl FirstState {
     async fn survey_releases(&self, stored: &ClusterState) -> Survey {
         let own = &self.runtime.opened.identity.node;
         let others: Vec<&ClusterNode> = stored.all_nodes().filter(|it| it.id != *own).collect();
-        let releases = join_all(others.iter().map(|node| self.release_of(node, stored))).await;
+        // Nodes may have moved while all were stopped.
+        let found = self.survey().await;
+        let address_of = |node: &ClusterNode| {
+            let moved = found.get(&node.id).filter(|it| it.cluster == Some(stored.cluster));
+            let moved = moved.and_then(|it| PeerAddress::new(&it.founder.peer).ok());
+            moved.or_else(|| self.peers.starts.address_of(node))
+        };
+        let asked = others.iter().map(|node| self.release_of(node, address_of(node), stored));
+        let releases = join_all(asked).await;
         let mut survey = Survey::default();
         for (node, release) in others.into_iter().zip(releases) {
             match release {
@@ -165,14 +173,20 @@ impl FirstState {
                 PeerRelease::Closed => survey.closed.push(node.id.clone()),
                 PeerRelease::Held => survey.is_any_held = true,
                 PeerRelease::Starting => {}
+                PeerRelease::Locked => survey.locked.push(node.id.clone()),
                 PeerRelease::Silent => survey.silent.push(node.id.clone()),
             }
         }
         survey
     }
 
-    async fn release_of(&self, node: &ClusterNode, stored: &ClusterState) -> PeerRelease {
-        let Some(address) = self.peers.starts.address_of(node) else { return PeerRelease::Silent };
+    async fn release_of(
+        &self,
+        node: &ClusterNode,
+        address: Option<PeerAddress>,
+        stored: &ClusterState,
+    ) -> PeerRelease {
+        let Some(address) = address else { return PeerRelease::Silent };
         let ask = |deadline| question(node.incarnation, Request::State, deadline);
         match self.peers.call_once_found(&address, ASK_TIMEOUT, ask).await {
             Ok(Answer::State(state))
@@ -192,6 +206,9 @@ impl FirstState {
             Ok(Answer::State(state)) if state.features.is_old() => PeerRelease::Closed,
             Ok(_) | Err(PeerFailure::Refused(Refusal::NotServing)) => PeerRelease::Starting,
             Err(PeerFailure::Refused(Refusal::Later)) => PeerRelease::Held,
+            Err(failure) if self.peers.has_failed_for_credentials(&address, &failure) => {
+                PeerRelease::Locked
+            }
             Err(_) => PeerRelease::Silent,
         }
     }
@@ -214,6 +231,13 @@ impl FirstState {
                 "the cluster has feature level {level}, so release {release} can't work beside the older one on {too_old}. \
                  This node has changed nothing. Stop it, go back to its previous release, and finish the upgrade to 0.6.0 \
                  first. Or {after_a_stop}"
+            )
+        } else if !survey.locked.is_empty() {
+            format!(
+                "the cluster has feature level {level}, and an older release may still run on {}: its TLS settings or its \
+                 secret differ from this node's. This node has changed nothing. To upgrade, {after_a_stop}, and with the \
+                 same such settings",
+                names(&survey.locked)
             )
         } else if self.is_held.load(Ordering::Relaxed) {
             format!(
