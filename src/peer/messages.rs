@@ -16,12 +16,12 @@ mod changes;
 mod encoding;
 mod exact;
 mod fixed;
+mod forwarded;
 mod health;
 mod holdings;
 mod index;
 mod kinds;
 mod list;
-mod mint;
 mod refusal;
 mod starts;
 mod status;
@@ -37,10 +37,9 @@ use starling_protocol::cluster::formation::Offer;
 use starling_protocol::cluster::register::{Ask, Ballot};
 use starling_protocol::cluster::{Change, ClusterState, Joiner, StateDelta, StateStamp};
 use starling_protocol::merkle::{LeafIndex, LeafPart};
-use starling_protocol::operation::Mutation;
 use starling_types::{
-    BootNumber, Bucket, DataIncarnation, KeyPath, KeyRange, Level, NodeId, OperationId,
-    PurgeNumber, ReplicationFactor, RequestId, VnodeId,
+    BootNumber, Bucket, DataIncarnation, KeyPath, KeyRange, NodeId, PurgeNumber, ReplicationFactor,
+    RequestId, VnodeId,
 };
 
 pub use answer::{
@@ -59,11 +58,11 @@ pub use exact::{
     CopyCursor, ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, ExactTrouble, HeldRows,
     MemberReport, QueriedKeys, Relayed,
 };
+pub use forwarded::{ForwardedOutcome, ForwardedWrite, ProbedHeads};
 pub use health::{DiskRoom, HealthAnswer, HealthAsk, HealthNotice, Resource, Symptom};
 pub use holdings::Holdings;
 pub use index::{BuildReport, IndexAnswer, IndexAsk, IndexPageEnd, IndexRange};
 pub use list::ListAsk;
-pub use mint::{ExtendedMint, Mint, Minted, ProbedHeads};
 pub use refusal::Refusal;
 pub use starts::{
     Greeting, GreetingAnswer, LastDeletion, Mark, Newcomer, Opinion, PurgeNumbers, StartReport,
@@ -447,18 +446,6 @@ pub enum Part {
     Heads,
     /// Only the digest.
     Digest,
-}
-
-/// A write that another node is to coordinate.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ForwardedWrite {
-    /// Names the write inside the cluster.
-    pub operation: OperationId,
-    pub mutation: Mutation,
-    /// The write's consistency level (W).
-    pub level: Level,
-    /// Whether fallbacks may stand in for replicas.
-    pub sloppy: bool,
 }
 
 /// Announces a node's current boot to a peer.

@@ -110,7 +110,7 @@ pub struct WriteAnswer {
     /// The epoch in which the write ran.
     pub epoch: Epoch,
     /// The write was a retry, and was not applied again. Not serialized here: the response to a forwarded write carries
-    /// it in `Minted`.
+    /// it in `ForwardedOutcome`.
     #[serde(skip)]
     pub is_replay: bool,
     /// When the key expires, in ms since 1970. `None` if it never does, or is deleted. Sent separately between nodes.
@@ -128,6 +128,26 @@ pub struct WriteAnswer {
     /// In an exact bucket: a bound of the edit that has found no field.
     #[serde(skip)]
     pub unused_bound: Option<Box<FieldReport>>,
+}
+
+impl WriteAnswer {
+    /// The result of a write that has left one version, with nothing else to report.
+    pub const fn new(version: Dot, context: String, acks: Acks, epoch: Epoch) -> Self {
+        Self {
+            version,
+            siblings: 1,
+            set: None,
+            context,
+            acks,
+            epoch,
+            is_replay: false,
+            expires_ms: None,
+            revision: None,
+            counters: Counters::new(),
+            session: None,
+            unused_bound: None,
+        }
+    }
 }
 
 /// How one replica responded.

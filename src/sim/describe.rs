@@ -50,10 +50,7 @@ fn ask(ask: &KeyAsk) -> String {
         KeyAsk::Merge { path, .. } | KeyAsk::MergeFromReserve { path, .. } => {
             format!("merge {}", key(path))
         }
-        KeyAsk::Mint(extended)
-        | KeyAsk::MintAsLastResort(extended)
-        | KeyAsk::MintAfterRead(extended, _) => {
-            let write = &extended.mint.write;
+        KeyAsk::Mint(write) | KeyAsk::MintAsLastResort(write) | KeyAsk::MintAfterRead(write, _) => {
             format!("write {} at {:?}", key(&write.mutation.path), write.level)
         }
     }

@@ -59,8 +59,8 @@ impl Coordinator {
                 quorums.drain(..quorums.len() - 1);
                 repair = RepairMode::Off;
             }
-            let reading = self.reading(path, Cow::Owned(set), quorums, repair, Places::default());
-            prepared.push(reading.map(|reading| readings.push(reading)));
+            let plan = self.plan_read(Cow::Owned(set), quorums, repair, Places::default());
+            prepared.push(plan.map(|plan| readings.push(plan.of(path, None))));
         }
         self.read(terms, &mut readings).await;
         let mut readings = readings.iter_mut();

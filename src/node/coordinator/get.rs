@@ -201,7 +201,7 @@ impl Coordinator {
                 (found, *share) = self.read_gathered((get, scope), terms, plan).await;
                 found?
             }
-            false => self.read_one(&terms, &mut plan.of(&get.path, None), share).await?,
+            false => self.read_one(&terms, &get.path, plan, share).await?,
         };
         self.answer(layout, planned, found, share).await
     }
@@ -216,9 +216,8 @@ impl Coordinator {
     ) -> Result<Option<GetAnswer>, OperationError> {
         let (terms, plan) =
             (planned.call_terms(layout), self.plan_get::<ReadOutline>(layout, planned, None)?);
-        let mut reading = plan.of(&planned.get.path, None);
         let Found { finished, reached, time_ms, needs_repair, .. } =
-            self.read_one::<ReadOutline>(&terms, &mut reading, share).await?;
+            self.read_one::<ReadOutline>(&terms, &planned.get.path, plan, share).await?;
         if needs_repair {
             return Ok(None);
         }
@@ -262,7 +261,7 @@ impl Coordinator {
         let quorums = self.read_quorums(&set, level);
         let mut plan = self.plan_read(Cow::Owned(set), quorums, repair, Places::default())?;
         if !get.terms.freshness.is_plain() {
-            plan.demand = self.demand_of_get(get, staleness).map(Box::new);
+            plan = plan.demanding(self.demand_of_get(get, staleness));
         }
         Ok(plan)
     }

@@ -29,8 +29,8 @@ use self::gathered_reads::ReadBundle;
 use self::inbox::Inbox;
 pub(crate) use self::list::KeyDigests;
 pub(crate) use self::pulled::{PulledMergeError, PurgeNumbers};
-use self::write::{BusyKeys, KeyQueues, WriteBundle, WriteRound};
-pub(crate) use self::write::{WriteOutcome, WriteRoute};
+pub(crate) use self::write::WriteRoute;
+use self::write::{BusyKeys, KeyQueues, NewWrite, WaitingRound, WriteBundle};
 use crate::disk::Disk;
 use crate::layout::latency::HedgeBudget;
 use crate::layout::{CurrentLayout, Peer, ReplicaSet};
@@ -108,8 +108,8 @@ pub(crate) struct Coordinator {
     /// Counts the reads that have left out a replica because its disk reads slowly.
     spared_reads: AtomicU64,
     reads: Inbox<ReadBundle>,
-    writes: Inbox<WriteBundle>,
-    queues: KeyQueues<WriteRound>,
+    writes: Inbox<WriteBundle<NewWrite>>,
+    queues: KeyQueues<WaitingRound>,
     busy_keys: BusyKeys,
     reach: Reach,
     links: Arc<Links>,

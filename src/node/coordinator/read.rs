@@ -37,8 +37,8 @@ pub(super) struct ReadPlan<'a> {
     set: Cow<'a, ReplicaSet>,
     core: GetPlan,
     supplied: Places,
-    /// See [`Reading::demand`].
-    pub demand: Option<Box<Demand>>,
+    /// See [`ReadPlan::demanding`].
+    demand: Option<Box<Demand>>,
 }
 
 /// The read of one key, or of one page of a partition.
@@ -133,18 +133,6 @@ impl Coordinator {
     ///
     /// # Errors
     /// Too few replicas are up.
-    pub(super) fn reading<'a, D: Fetched>(
-        &self,
-        subject: &'a D::Subject,
-        set: Cow<'a, ReplicaSet>,
-        quorums: SmallVec<Quorum, 2>,
-        repair: RepairMode,
-        supplied: Places,
-    ) -> Result<Reading<'a, D>, OperationError> {
-        Ok(self.plan_read(set, quorums, repair, supplied)?.of(subject, None))
-    }
-
-    /// Like [`Self::reading`], for a subject that is named later.
     pub(super) fn plan_read<'a>(
         &self,
         set: Cow<'a, ReplicaSet>,
@@ -204,14 +192,16 @@ impl Coordinator {
     }
 
     /// Reads one key. If `share` could not get enough memory, the caller waits for memory and reads again.
-    pub(super) async fn read_one<D: Fetched>(
+    pub(super) async fn read_one<'a, D: Fetched>(
         &self,
         terms: &CallOptions,
-        reading: &mut Reading<'_, D>,
+        subject: &'a D::Subject,
+        plan: ReadPlan<'a>,
         share: &mut Growing,
     ) -> Result<Found<D>, OperationError> {
+        let mut reading = plan.of(subject, None);
         reading.share = std::mem::take(share);
-        self.read(terms, std::slice::from_mut(reading)).await;
+        self.read(terms, std::slice::from_mut(&mut reading)).await;
         *share = std::mem::take(&mut reading.share);
         reading.take_outcome()
     }
@@ -223,6 +213,12 @@ fn has_only_reserve(set: &ReplicaSet, replica: ReplicaIndex) -> bool {
 }
 
 impl<'a> ReadPlan<'a> {
+    /// Makes the read fail with [`OperationError::SessionAhead`] unless its result covers a demand.
+    pub(super) fn demanding(mut self, demand: Option<Demand>) -> Self {
+        self.demand = demand.map(Box::new);
+        self
+    }
+
     /// Whether the read begins with a message to another node.
     pub(super) fn asks_peers(&self) -> bool {
         self.core.groups.iter().any(|quorum| quorum.required > 1)
@@ -255,20 +251,15 @@ impl<'a> ReadPlan<'a> {
             outcome: None,
             client,
         };
-        reading.demand(demand.map(|demand| *demand));
+        if let Some(demand) = demand {
+            reading.core.demand(demand.dots);
+            reading.may_be_purged = demand.may_be_purged;
+        }
         reading
     }
 }
 
 impl<D: Fetched> Reading<'_, D> {
-    /// Makes the read fail with [`OperationError::SessionAhead`] unless its result covers a demand.
-    pub(super) fn demand(&mut self, demand: Option<Demand>) {
-        if let Some(Demand { dots, may_be_purged }) = demand {
-            self.core.demand(dots);
-            self.may_be_purged = may_be_purged;
-        }
-    }
-
     fn request_id(&self) -> Option<&RequestId> {
         self.client.as_ref().map(|client| &client.request_id)
     }

@@ -12,8 +12,8 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use crate::Node;
+use crate::coordinator::WriteRoute;
 use crate::coordinator::fetched::{comparable_digest, heads_of};
-use crate::coordinator::{WriteOutcome, WriteRoute};
 use crate::layout::{Layout, Place};
 use crate::memory::Growing;
 use crate::operation::{Freshness, RequestOptions, Write};
@@ -23,8 +23,7 @@ use crate::replica::reading::COLD_WAIT;
 use crate::replica::turns::{NoTurn, TurnKind};
 use starling_peer::messages::Answer;
 use starling_peer::messages::{
-    Bundle, Carried, ExtendedMint, ForwardedWrite, KeyAnswer, KeyAsk, KeyReply, KeyRequest, Mint,
-    Minted, Part, Refusal, Reply,
+    Bundle, Carried, ForwardedWrite, KeyAnswer, KeyAsk, KeyReply, KeyRequest, Part, Refusal, Reply,
 };
 use starling_protocol::causality::{BodyLengths, DecodeError, Outline, Summary};
 use starling_storage::Space;
@@ -88,12 +87,12 @@ impl Node {
                 | KeyAsk::MergeFromReserve { path, table, record } => {
                     layout.place(path, table).map(|it| add(&mut merges, (at, count), (it, record)))
                 }
-                KeyAsk::Mint(mint) | KeyAsk::MintAsLastResort(mint) => {
-                    let write = self.forwarded_write(*mint, request_id, terms);
+                KeyAsk::Mint(forwarded) | KeyAsk::MintAsLastResort(forwarded) => {
+                    let write = self.forwarded_write(*forwarded, request_id, terms);
                     write.map(|write| add(&mut writes, (at, count), (write, None)))
                 }
-                KeyAsk::MintAfterRead(mint, probed) => {
-                    let write = self.forwarded_write(*mint, request_id, terms);
+                KeyAsk::MintAfterRead(forwarded, probed) => {
+                    let write = self.forwarded_write(*forwarded, request_id, terms);
                     write.map(|write| add(&mut writes, (at, count), (write, Some(probed))))
                 }
             };
@@ -118,7 +117,9 @@ impl Node {
             let (positions, writes): (Vec<usize>, Vec<_>) = writes.into_iter().unzip();
             let outcomes =
                 Box::pin(self.coordinator.write_forwarded(&terms.at, writes, route)).await;
-            positions.into_iter().zip(outcomes).for_each(|(at, it)| replies[at] = it.map(minted));
+            for (at, outcome) in positions.into_iter().zip(outcomes) {
+                replies[at] = outcome.map(|outcome| KeyAnswer::Minted(Box::new(outcome.into())));
+            }
         }
         replies
     }
@@ -316,20 +317,21 @@ impl Node {
     /// The client may have given up and written a newer value, which the late write could overwrite.
     fn forwarded_write(
         &self,
-        ExtendedMint { mint, kind, sender, session }: ExtendedMint,
+        forwarded: ForwardedWrite,
         request_id: Option<RequestId>,
         terms: &CallOptions,
     ) -> Result<Write, Refusal> {
-        let Mint { write, intent, lifespan, deadline_ms } = mint;
         let (now, now_ms) = (Instant::now(), self.runtime.shared_ms());
-        let left = Duration::from_millis(deadline_ms.saturating_sub(now_ms));
+        let left = Duration::from_millis(forwarded.deadline_ms.saturating_sub(now_ms));
         if left.is_zero() {
             return Err(Refusal::LateByClock(now_ms));
         }
         if self.runtime.was_paused() {
             return Err(Refusal::TooLate);
         }
-        let ForwardedWrite { mutation, level, sloppy, .. } = write;
+        let ForwardedWrite {
+            mutation, level, sloppy, intent, lifespan, kind, sender, session, ..
+        } = forwarded;
         let drawn = || RequestId::from_random(self.runtime.random.u128());
         let terms = RequestOptions {
             level: Some(level),
@@ -392,12 +394,4 @@ const fn space_of(part: Part) -> Space {
         Part::Record => Space::Records,
         Part::Outline | Part::Heads | Part::Digest => Space::Outlines,
     }
-}
-
-fn minted(mut outcome: WriteOutcome) -> KeyAnswer {
-    let is_replay = outcome.as_ref().is_ok_and(|answer| answer.is_replay);
-    let expires_ms = outcome.as_ref().ok().and_then(|answer| answer.expires_ms);
-    let counters = outcome.as_mut().map(|it| std::mem::take(&mut it.counters)).unwrap_or_default();
-    let session = outcome.as_mut().ok().and_then(|answer| answer.session.take());
-    KeyAnswer::Minted(Box::new(Minted { outcome, is_replay, expires_ms }), counters, session)
 }

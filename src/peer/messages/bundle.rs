@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Carried, ExtendedMint, ForwardedWrite, Minted, Part, ProbedHeads, Refusal};
+use super::{Carried, ForwardedOutcome, ForwardedWrite, Part, ProbedHeads, Refusal};
 use starling_protocol::causality::BodyLengths;
-use starling_protocol::document::Counters;
 use starling_types::{KeyPath, PurgeNumber, ReplicationFactor, RequestId};
 
 /// The usual encoded size of a request or a response, without a record or a value.
@@ -38,14 +37,14 @@ pub enum KeyAsk {
     /// Merges a record into the receiver's replica, and ends the key's turn.
     Merge { path: KeyPath, table: ReplicationFactor, record: Carried },
     /// Mints a write, or forwards it to an earlier replica.
-    Mint(Box<ExtendedMint>),
+    Mint(Box<ForwardedWrite>),
     /// Like [`KeyAsk::Mint`], for a sick receiver, because no healthy replica is left.
-    MintAsLastResort(Box<ExtendedMint>),
+    MintAsLastResort(Box<ForwardedWrite>),
     /// Like [`KeyAsk::Turn`], for a write of a busy key that shares no round. [`Refusal::Later`] if the key gets too many
     /// of them.
     LoneTurn { path: KeyPath, table: ReplicationFactor },
     /// Like [`KeyAsk::Mint`], with heads that can spare the minter its read.
-    MintAfterRead(Box<ExtendedMint>, Box<ProbedHeads>),
+    MintAfterRead(Box<ForwardedWrite>, Box<ProbedHeads>),
     /// Like [`KeyAsk::Merge`], for a read that fails without it. A full disk takes it from its reserve. Since version 17.
     MergeFromReserve { path: KeyPath, table: ReplicationFactor, record: Carried },
 }
@@ -63,8 +62,7 @@ pub enum KeyAnswer {
     Turn(Option<Result<Option<Bytes>, Refusal>>),
     /// The record is merged and stored, as the `durability` setting requires.
     Merged,
-    /// With the counters that the write has incremented, and its session token.
-    Minted(Box<Minted>, Counters, Option<String>),
+    Minted(Box<ForwardedOutcome>),
 }
 
 /// The response to a [`KeyRequest`], or its refusal.
@@ -74,9 +72,9 @@ impl Bundle {
     /// The writes that the sender forwards.
     pub fn forwarded(&self) -> impl Iterator<Item = &ForwardedWrite> {
         self.requests.iter().filter_map(|request| match &request.ask {
-            KeyAsk::Mint(extended)
-            | KeyAsk::MintAsLastResort(extended)
-            | KeyAsk::MintAfterRead(extended, _) => Some(&extended.mint.write),
+            KeyAsk::Mint(write)
+            | KeyAsk::MintAsLastResort(write)
+            | KeyAsk::MintAfterRead(write, _) => Some(&**write),
             _ => None,
         })
     }
@@ -120,22 +118,22 @@ impl KeyAsk {
             Self::Merge { path, record, .. } | Self::MergeFromReserve { path, record, .. } => {
                 (path, record.record.len())
             }
-            Self::Mint(extended) | Self::MintAsLastResort(extended) => {
-                (&extended.mint.write.mutation.path, extended.length())
+            Self::Mint(write) | Self::MintAsLastResort(write) => {
+                (&write.mutation.path, write.length())
             }
-            Self::MintAfterRead(extended, probed) => {
+            Self::MintAfterRead(write, probed) => {
                 let heads = probed.heads.as_ref().map_or(0, Bytes::len);
-                (&extended.mint.write.mutation.path, extended.length() + heads)
+                (&write.mutation.path, write.length() + heads)
             }
         };
         USUAL_BYTES + path.key.as_bytes().len() + bytes
     }
 }
 
-impl ExtendedMint {
+impl ForwardedWrite {
     /// The estimated encoded size, without the key.
     fn length(&self) -> usize {
-        USUAL_BYTES + self.mint.write.mutation.content.value().map_or(0, |it| it.memory_bytes())
+        USUAL_BYTES + self.mutation.content.value().map_or(0, |it| it.memory_bytes())
     }
 }
 

@@ -1,8 +1,9 @@
 //! The decisions of one read and of one write, without any I/O (Dynamo, SOSP 2007, section 4.5; the
 //! shape is that of riak_kv's request cores).
 //!
-//! A coordinator reports events (a response, a failure, a slow replica) to a state machine, `Get` or `Put`, and acts on
-//! its result. Replicas are identified by their index in the replica set. Guarantees:
+//! A coordinator reports events (a response, a failure, a slow replica) to a state machine, and acts on its result.
+//! `Get` decides a read, `PreRead` the turn and the read before a write, and `Put` a write's acknowledgements.
+//! Replicas are identified by their index in the replica set. Guarantees:
 //!
 //! - a successful read returns the merge of at least `required` replicas' records;
 //! - with blocking repair, a read at majority level or above returns only once a majority holds its result;
@@ -13,9 +14,14 @@
 //! 7, rules 10 and 12).
 
 mod get;
+mod pre_read;
 mod put;
 
 pub use get::{Finished, Get, GetCommand, GetPlan, Mergeable, RepairMode, ReplicaAnswer, Want};
+pub use pre_read::{
+    KnownReplicas, PreRead, PreReadAnswer, PreReadCommand, PreReadCommands, PreReadPlan, ReadHeads,
+    TurnSource, enough_replicas,
+};
 pub use put::{Put, PutProgress};
 
 /// A replica's index in its replica set. 0 is the primary.
@@ -66,6 +72,12 @@ impl Places {
     #[must_use]
     pub const fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
+    }
+
+    /// The difference.
+    #[must_use]
+    pub const fn without(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
     }
 }
 

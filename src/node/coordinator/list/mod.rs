@@ -250,10 +250,9 @@ impl Coordinator {
             repair => repair,
         };
         let groups = self.read_quorums(&set, level);
-        let mut reading =
-            self.reading(&path, Cow::Owned(set), groups, repair, Places::default())?;
+        let plan = self.plan_read(Cow::Owned(set), groups, repair, Places::default())?;
         let (terms, mut share) = (list.terms.of_calls(layout.stamp), Growing::default());
-        let found = self.read_one::<ReadRecord>(&terms, &mut reading, &mut share).await?;
+        let found = self.read_one::<ReadRecord>(&terms, &path, plan, &mut share).await?;
         let record = (&found.finished.merged.record, found.time_ms);
         let listed = self.listed(layout, list, &path, record, BodyLengths::default()).await;
         let (bytes, share) = (held_bytes(record.0), share.take_share().filter(|_| keeps_record));

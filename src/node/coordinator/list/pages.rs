@@ -105,8 +105,8 @@ impl Coordinator {
             job.level.for_read(set.n())?;
             let groups = self.read_quorums(&set, job.level);
             let supplied = Places::default();
-            match self.reading::<Pages>(job, Cow::Owned(set), groups, RepairMode::Off, supplied) {
-                Ok(reading) => readings.push(reading),
+            match self.plan_read(Cow::Owned(set), groups, RepairMode::Off, supplied) {
+                Ok(plan) => readings.push(plan.of::<Pages>(job, None)),
                 Err(error) if readings.is_empty() => return Err(error),
                 Err(_) => break,
             }

@@ -1,4 +1,5 @@
-//! Forwards writes to their minter (correctness, section 2, "Who mints otherwise").
+//! Forwards writes to their minter (correctness, section 2, "Who mints otherwise"). It receives them in
+//! `handler/keys.rs`, which calls `write_forwarded`.
 //!
 //! A write is minted once. So the next replica is tried only if the one before has provably not begun the write: nothing
 //! reached its connection, or it refused before minting. In every other case the client is told that the write may have
@@ -6,219 +7,192 @@
 
 use std::sync::Arc;
 
-use tokio::time::Instant;
-
-use crate::coordinator::Reports;
-use crate::coordinator::write::bundle::{
-    ExitReason, PendingWrite, WriteBundle, WriteOutcome, begun, unbegun,
-};
-use crate::layout::Place;
+use super::bundle::{Step, WriteBundle, WriteDriver};
+use super::exit::{Exit, ExitReason};
+use super::minter::ChosenReplica;
+use super::pending::{PendingWrite, WriteOutcome, begun};
+use super::probe::{self, Probed};
+use crate::layout::Peer;
 use crate::peers::calls::PeerFailure;
-use crate::reach::CallAnswer;
-use crate::reach::{Answered, Calls};
-use crate::runtime::instruments::{MintedWrite, PlantedBug};
-use starling_peer::messages::KeyAnswer;
-use starling_peer::messages::{
-    Carried, ExtendedMint, ForwardedWrite, KeyAsk, Mint, Minted, Refusal,
-};
-use starling_protocol::causality::{ContextToken, New, Record, token_cover_after_write};
-use starling_protocol::document::Counters;
-use starling_protocol::operation::{Acks, OperationError, ReplicaOutcome, WriteAnswer};
-use starling_types::{ActorId, OperationId};
+use crate::reach::{Answered, CallAnswer};
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::{ForwardedWrite, KeyAnswer, KeyAsk, ProbedHeads, Refusal};
+use starling_protocol::operation::{OperationError, ReplicaOutcome};
+use starling_types::OperationId;
 
-impl WriteBundle {
-    /// Splits off writes that another node mints. `None` if none is left.
-    ///
-    /// The minter responds to all writes of a message at once. So the writes of different requests share one only if
-    /// they wait for the same replicas. Otherwise a silent replica would hold up keys that don't need it.
-    pub(super) fn split_off_forwarded(&mut self) -> Option<Self> {
-        let at = self.writes.iter().position(|pending| !pending.is_minted_here())?;
-        let mut writes = Vec::with_capacity(self.writes.len() - at);
-        let first = self.writes.remove(at);
-        let goes_along = |pending: &mut PendingWrite| {
-            let is_shared = |peer| first.set.peers.iter().any(|it| Arc::ptr_eq(it, peer));
-            let waits_alike = || {
-                (pending.level, pending.is_sloppy, pending.set.places())
-                    == (first.level, first.is_sloppy, first.set.places())
-                    && pending.set.peers.iter().all(is_shared)
-                    && !(pending.has_demand() || first.has_demand())
-            };
-            Arc::ptr_eq(pending.minter(), first.minter()) && (!self.is_gathered || waits_alike())
-        };
-        writes.extend(self.writes.extract_if(at.., goes_along));
-        writes.insert(0, first);
-        Some(self.with(writes))
-    }
+/// A write that another node mints.
+pub(super) struct RemoteWrite {
+    pending: Box<PendingWrite>,
+    pub minter: ChosenReplica,
+}
 
-    /// Forwards the writes to the minter. Responds to the client for each write that the minter has begun, or may have.
-    pub(super) async fn forward(&mut self) {
-        if self.generation.has_ended() {
-            for pending in &mut self.writes {
-                pending.exit = Some(ExitReason::Again);
-            }
-            return;
-        }
-        let mut calls = Calls::new(&self.coordinator.peers, self.terms.clone(), self.writes.len());
-        let is_too_late = self.coordinator.runtime.is_too_late(self.terms.deadline, self.suspended);
-        for index in 0..self.writes.len() {
-            let pending = &self.writes[index];
-            match is_too_late {
-                true => self.take_forwarded(index, Err(PeerFailure::Refused(Refusal::TooLate))),
-                false => calls.ask(
-                    pending.minter(),
-                    index,
-                    self.question(pending, self.request_for(pending)),
-                ),
-            }
-        }
-        while let Some((index, answer)) = calls.next().await {
-            self.take_forwarded(index, answer);
-        }
-    }
-
-    fn request_for(&self, pending: &PendingWrite) -> KeyAsk {
-        let runtime = &self.coordinator.runtime;
-        // Replicas refuse an operation id that they have seen, so each attempt has its own.
-        let operation = OperationId::new(runtime.random.u128());
-        let (mutation, level) = (pending.write.mutation.clone(), pending.level);
-        let write = ForwardedWrite { operation, mutation, level, sloppy: pending.is_sloppy };
-        // If the minter has rejected this write as too late, its clock is ahead. Compute the deadline from that clock.
-        let now_ms = pending.search.clock_ms.unwrap_or_else(|| runtime.shared_ms());
-        let left = self.terms.deadline.saturating_duration_since(Instant::now());
-        let deadline_ms = now_ms.saturating_add(left.as_millis() as u64);
-        let (intent, lifespan) = (pending.write.intent, pending.write.lifespan);
-        let mint = Mint { write, intent, lifespan, deadline_ms };
-        let session = pending.write.terms.freshness.session.as_deref().cloned();
-        let (kind, sender) =
-            (pending.write.kind, pending.write.sender.filter(|_| pending.is_document));
-        let mint = Box::new(ExtendedMint { mint, kind, sender, session });
-        if pending.search.is_last_resort {
-            KeyAsk::MintAsLastResort(mint)
-        } else if let Some(probed) = pending.probed_heads() {
-            KeyAsk::MintAfterRead(mint, Box::new(probed))
-        } else {
-            KeyAsk::Mint(mint)
-        }
-    }
-
-    fn take_forwarded(&mut self, index: usize, answer: Answered) {
-        let goes_on = self.coordinator.runtime.instruments.has(PlantedBug::MintTwiceOnStartingOver);
-        let pending = &mut self.writes[index];
-        let outcome = match answer {
-            Ok(CallAnswer::Key(KeyAnswer::Minted(minted, counters, session))) => {
-                outcome_of(*minted, counters, session)
-            }
-            Err(PeerFailure::Refused(Refusal::Unlearnt)) if !pending.search.was_taught => {
-                pending.search.was_taught = true;
-                return pending.exit = Some(ExitReason::Again);
-            }
-            Err(PeerFailure::Refused(Refusal::LateByClock(theirs_ms)))
-                if pending.search.clock_ms.is_none() =>
-            {
-                pending.search.clock_ms = Some(theirs_ms);
-                return pending.exit = Some(ExitReason::Again);
-            }
-            // A sick minter is not passed: it may return, or be the last resort.
-            Err(PeerFailure::Refused(Refusal::Later | Refusal::Sick(_))) => {
-                return pending.exit = Some(ExitReason::MustWait);
-            }
-            Err(failure) if failure.is_out_of_reach() => {
-                return pending.pass_minter(ReplicaOutcome::Down, None);
-            }
-            Err(failure) if failure.is_unbegun() || goes_on => {
-                return pending.pass_minter(failure.outcome(), None);
-            }
-            Ok(_) | Err(_) => maybe_begun(pending),
-        };
-        match outcome {
-            Err(failure) if failure.is_unbegun => match outcome_if_passed(&failure.error) {
-                Some(outcome) => pending.pass_minter(outcome, Some(failure.error)),
-                None => pending.exit = Some(ExitReason::Failed(failure.error)),
-            },
-            outcome => pending.answer(outcome),
-        }
-    }
-
-    /// Handles level `any` when no replica can mint: mints here with a single-use actor, and keeps the record as a hint
-    /// for the first replica that returns. The write's context comes from its token, or is empty.
-    pub(super) async fn keep_as_hint(mut self) {
-        let outcome = self.mint_as_hint(&self.writes[0]).await;
-        let is_unbegun = outcome.as_ref().is_err_and(|failure| failure.is_unbegun);
-        if is_unbegun && self.coordinator.layout.is_past(&self.terms.at) {
-            return self.start_in_next_epoch().await;
-        }
-        self.writes[0].answer(outcome);
-    }
-
-    async fn mint_as_hint(&self, pending: &PendingWrite) -> WriteOutcome {
-        let (coordinator, runtime) = (&self.coordinator, &self.coordinator.runtime);
-        let (PendingWrite { write, set, .. }, path) = (pending, pending.path());
-        debug_assert!(set.local.is_none(), "a replica mints with its own actor");
-        let seen = write.mutation.seen.without_a_read();
-        let mut record = Record::absent();
-        let actor = ActorId::new(runtime.random.u64());
-        let ttl = coordinator.layout.ttl_of(&path.bucket);
-        let expires_ms =
-            write.expires_ms(runtime.shared_ms(), runtime.tie_ms(), ttl, std::iter::empty());
-        let (content, intent) = (write.mutation.content.clone(), write.intent);
-        let new = New { expires_ms, intent, ..New::from(content) };
-        let dot = record.update(&seen, new, runtime.next_stamp(None), actor, 0);
-        let purge = coordinator.replica.vnodes.purge_number(set.vnode);
-        let carried = Carried { record: record.to_stored_bytes(), purge };
-        runtime.instruments.minted(|| MintedWrite {
-            request_id: write.terms.request_id.clone(),
-            path: path.clone(),
-            dot,
-            seen: seen.clone(),
-        });
-        let place = Place::new(set.vnode, path.clone());
-        let (at, deadline) = (&self.terms.at, self.terms.deadline);
-        let kept = coordinator.hint_store.keep(at, &place, None, carried, deadline).await;
-        let session = self.session_after(pending, &record);
-        let room = runtime.instruments.token_room().beside_session(session.as_deref());
-        let cover = token_cover_after_write(&record, &seen, &[], dot, room);
-        let context =
-            ContextToken::seal(&cover, path, coordinator.layout.token_key_of(&self.layout));
-        let reached = Reports::new(set).reached(set, 0, 1);
-        match kept {
-            Ok(()) => Ok(WriteAnswer {
-                version: dot,
-                siblings: 1,
-                set: None,
-                context,
-                acks: Acks { got: 1, required: 1, n: set.n() },
-                epoch: self.layout.state.epoch,
-                is_replay: false,
-                expires_ms: Some(expires_ms).filter(|expires_ms| *expires_ms > 0),
-                revision: None,
-                counters: Counters::new(),
-                session,
-                unused_bound: None,
-            }),
-            Err(Refusal::StoreFailed) => {
-                let (maybe_applied, context) = (true, Some(context));
-                Err(begun(OperationError::LevelNotReached { reached, maybe_applied, context }))
-            }
-            Err(refusal) => {
-                // Nothing was stored.
-                runtime.instruments.discarded(dot);
-                Err(unbegun(match refusal {
-                    Refusal::DiskFull => {
-                        OperationError::DiskFull { node: runtime.settings.id.clone() }
-                    }
-                    _ => OperationError::Unavailable(reached),
-                }))
-            }
-        }
+impl Step for RemoteWrite {
+    fn pending(&self) -> &PendingWrite {
+        &self.pending
     }
 }
 
-fn outcome_of(
-    Minted { outcome, is_replay, expires_ms }: Minted,
-    counters: Counters,
-    session: Option<String>,
-) -> WriteOutcome {
-    outcome.map(|answer| WriteAnswer { is_replay, expires_ms, counters, session, ..answer })
+/// Starts a task for each group of writes that share a message.
+pub(super) fn start(driver: &WriteDriver, mut writes: Vec<RemoteWrite>) {
+    while !writes.is_empty() {
+        let mut group = Vec::with_capacity(writes.len());
+        let first = writes.remove(0);
+        group.extend(writes.extract_if(.., |other| {
+            Arc::ptr_eq(other.peer(), first.peer())
+                && (!driver.is_gathered || wait_alike(&other.pending, &first.pending))
+        }));
+        group.insert(0, first);
+        driver.bundle(group).spawn(WriteBundle::forward);
+    }
+}
+
+/// Whether two writes wait for the same replicas. The minter responds to all writes of a message at once, so a silent replica
+/// would otherwise hold up a request that does not need it.
+fn wait_alike(one: &PendingWrite, other: &PendingWrite) -> bool {
+    let is_shared = |peer| other.set.peers.iter().any(|it| Arc::ptr_eq(it, peer));
+    one.level == other.level
+        && one.is_sloppy == other.is_sloppy
+        && one.set.places() == other.set.places()
+        && one.set.peers.iter().all(is_shared)
+        && !one.has_demand()
+        && !other.has_demand()
+}
+
+impl WriteBundle<RemoteWrite> {
+    /// Probes the minter, and sends it the writes. Responds to the client for each write that the minter has begun, or may
+    /// have.
+    async fn forward(self) {
+        let probed = probe::run(&self).await;
+        let Self { driver, writes } = self;
+        let exits = match probed {
+            Probed::Silent => {
+                writes.into_iter().map(|write| write.pass(ReplicaOutcome::Timeout, None)).collect()
+            }
+            Probed::Chosen(_) if driver.generation.has_ended() => {
+                writes.into_iter().map(|write| write.exit(ExitReason::Again)).collect()
+            }
+            Probed::Chosen(heads) => send(&driver, writes, heads).await,
+        };
+        driver.handle_exits(exits);
+    }
+}
+
+/// Returns the writes that the minter has provably not begun. `heads` is empty, or has an entry for each write.
+async fn send(
+    driver: &WriteDriver,
+    writes: Vec<RemoteWrite>,
+    heads: Vec<Option<ProbedHeads>>,
+) -> Vec<Exit> {
+    if driver.is_too_late(driver.terms.deadline) {
+        let outcome = PeerFailure::Refused(Refusal::TooLate).outcome();
+        return writes.into_iter().map(|write| write.pass(outcome, None)).collect();
+    }
+    let mut calls = driver.calls(writes.len());
+    let mut heads = heads.into_iter();
+    for write in writes {
+        let minter = Arc::clone(write.peer());
+        let question =
+            driver.question(&write.pending, write.request(driver, heads.next().flatten()));
+        calls.ask(&minter, write, question);
+    }
+    let mut exits = Vec::new();
+    while let Some((write, answer)) = calls.next().await {
+        exits.extend(write.take_response(driver, answer));
+    }
+    exits
+}
+
+impl RemoteWrite {
+    pub(super) const fn new(pending: Box<PendingWrite>, minter: ChosenReplica) -> Self {
+        Self { pending, minter }
+    }
+
+    pub(super) fn peer(&self) -> &Arc<Peer> {
+        self.pending.set.peer(self.minter.replica)
+    }
+
+    fn request(&self, driver: &WriteDriver, heads: Option<ProbedHeads>) -> KeyAsk {
+        let PendingWrite { write, past, .. } = &*self.pending;
+        // If the minter has rejected this write as too late, its clock is ahead. Compute the deadline from that clock.
+        let clock_ms = past.search.corrections.clock_ms;
+        let now_ms = clock_ms.unwrap_or_else(|| driver.runtime().shared_ms());
+        let forwarded = Box::new(ForwardedWrite {
+            operation: OperationId::new(driver.runtime().random.u128()),
+            mutation: write.mutation.clone(),
+            level: self.pending.level,
+            sloppy: self.pending.is_sloppy,
+            intent: write.intent,
+            lifespan: write.lifespan,
+            deadline_ms: now_ms.saturating_add(driver.time_left().as_millis() as u64),
+            kind: write.kind,
+            sender: write.sender.filter(|_| self.pending.is_document),
+            session: write.terms.freshness.session.as_deref().cloned(),
+        });
+        match heads {
+            _ if self.minter.is_last_resort => KeyAsk::MintAsLastResort(forwarded),
+            Some(heads) => KeyAsk::MintAfterRead(forwarded, Box::new(heads)),
+            None => KeyAsk::Mint(forwarded),
+        }
+    }
+
+    /// Responds to the client, unless the minter has provably not begun the write.
+    fn take_response(mut self, driver: &WriteDriver, answer: Answered) -> Option<Exit> {
+        let corrections = &mut self.pending.past.search.corrections;
+        let outcome = match answer {
+            Ok(CallAnswer::Key(KeyAnswer::Minted(outcome))) => (*outcome).into(),
+            Err(PeerFailure::Refused(Refusal::Unlearnt)) if !corrections.was_taught => {
+                corrections.was_taught = true;
+                return Some(self.exit(ExitReason::Again));
+            }
+            Err(PeerFailure::Refused(Refusal::LateByClock(theirs_ms)))
+                if corrections.clock_ms.is_none() =>
+            {
+                corrections.clock_ms = Some(theirs_ms);
+                return Some(self.exit(ExitReason::Again));
+            }
+            // A sick minter is not passed: it may return, or be the last resort.
+            Err(PeerFailure::Refused(Refusal::Later | Refusal::Sick(_))) => {
+                return Some(self.exit(ExitReason::MustWait));
+            }
+            Err(failure) if failure.is_out_of_reach() => {
+                return Some(self.pass(ReplicaOutcome::Down, None));
+            }
+            Err(failure)
+                if failure.is_unbegun() || driver.has(PlantedBug::MintTwiceOnStartingOver) =>
+            {
+                return Some(self.pass(failure.outcome(), None));
+            }
+            Ok(_) | Err(_) => self.maybe_begun(),
+        };
+        match outcome {
+            Err(failure) if failure.is_unbegun => Some(match outcome_if_passed(&failure.error) {
+                Some(outcome) => self.pass(outcome, Some(failure.error)),
+                None => self.exit(ExitReason::Failed(failure.error)),
+            }),
+            outcome => {
+                self.pending.client.answer(outcome);
+                None
+            }
+        }
+    }
+
+    fn exit(self, reason: ExitReason) -> Exit {
+        Exit { pending: self.pending, reason }
+    }
+
+    /// Leaves the minter for the next replica.
+    fn pass(mut self, outcome: ReplicaOutcome, why: Option<Box<OperationError>>) -> Exit {
+        let reason = self.pending.pass_minter(self.minter.replica, outcome, why);
+        self.exit(reason)
+    }
+
+    /// The error for a write whose minter did not respond, and may have minted it.
+    fn maybe_begun(&self) -> WriteOutcome {
+        let mut reports = self.pending.reports();
+        reports.set(self.minter.replica, ReplicaOutcome::Timeout);
+        let reached = reports.reached(&self.pending.set, 0, self.pending.required());
+        Err(begun(OperationError::Timeout { reached, maybe_applied: true, context: None }))
+    }
 }
 
 /// The outcome to report for a replica that has rejected a write. `None` if no other replica should be tried.
@@ -233,12 +207,4 @@ fn outcome_if_passed(error: &OperationError) -> Option<ReplicaOutcome> {
         }
         _ => None,
     }
-}
-
-/// The error for a write whose minter did not respond, and may have minted it. So no further replica is tried.
-fn maybe_begun(pending: &PendingWrite) -> WriteOutcome {
-    let (set, mut reports) = (&pending.set, pending.reports());
-    reports.set(pending.search.minter.expect("a minter is chosen first"), ReplicaOutcome::Timeout);
-    let reached = reports.reached(set, 0, pending.required());
-    Err(begun(OperationError::Timeout { reached, maybe_applied: true, context: None }))
 }

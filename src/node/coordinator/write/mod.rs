@@ -1,46 +1,57 @@
 //! The driver of quorum writes, for one key or many (correctness, sections 2 and 3).
 //!
 //! ```text
-//!                           ┌─ here ──────▶ queue ─▶ pre-read ─▶ mint ─▶ replicate
-//! gather ─▶ choose minters ─┤
-//!                           └─ elsewhere ─▶ probe ─▶ forward
+//!                                        ┌─ elsewhere ─▶ RemoteWrite ─▶ probe ─▶ forward
+//! NewWrite ─▶ gather ─▶ choose a minter ─┤
+//!                                        └─ here ─▶ LocalRound ─▶ queue ─▶ turn and read ─┐
+//!                                                                                         │
+//!                        response ◀─ replicate ◀─ MintedRound ◀─ mint ◀─ ReadRound ◀──────┘
 //! ```
 //!
-//! Writes pass through these steps as a [`WriteBundle`], with one message for each node and one commit. A write that
-//! can't proceed gets an [`ExitReason`] and leaves its bundle, so that it blocks no other write. It then fails, or restarts
-//! in a new bundle. A request begins as a bundle of its own, and simultaneous requests are gathered into one. Writes
-//! that have to wait for their key share a *round*.
+//! Each capitalised name is the type of a write between two steps. It has the [`PendingWrite`], and the data for the next
+//! step. A forwarded write begins as a `NewWrite` again at its minter.
+//!
+//! Writes pass through the steps as a [`WriteBundle`], with one message for each node and one commit. A request begins as
+//! a bundle of its own, and simultaneous requests are gathered into one. Writes of the same key share a *round* instead.
+//! A write that can't proceed leaves its bundle, so that it blocks no other write (`exit.rs`).
 //!
 //! Each bundle runs in its own task, so a client's disconnect does not cancel it. Sends that the client did not wait
 //! for continue until the deadline.
 
-mod arrival;
+mod admission;
 mod bundle;
 mod conditions;
 mod document;
+mod edit;
+mod exit;
 mod forward;
-mod increment;
+mod hinted;
+mod local;
 mod mint;
 mod minter;
-mod own_records;
+mod pending;
 mod pre_read;
 mod probe;
 mod queue;
 mod replicate;
+mod response;
 mod retried;
 mod round;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout_at};
-
-pub(super) use self::arrival::BusyKeys;
 pub(super) use self::bundle::WriteBundle;
-use self::bundle::{ExitReason, PendingWrite, WriteOrigin, unbegun};
-pub(crate) use self::bundle::{WriteOutcome, WriteRoute};
+use self::bundle::{Step, WriteDriver};
+use self::exit::Exit;
+use self::forward::RemoteWrite;
+use self::local::LocalRound;
+pub(super) use self::local::WaitingRound;
+pub(super) use self::minter::BusyKeys;
+use self::minter::{Minter, choose_minter};
+pub(crate) use self::pending::WriteRoute;
+use self::pending::{PendingWrite, WriteOrigin, WriteOutcome, unbegun};
 pub(super) use self::queue::KeyQueues;
-pub(super) use self::round::WriteRound;
 use crate::coordinator::Coordinator;
 use crate::coordinator::inbox::{Gathered, KEY_BYTES};
 use crate::layout::Layout;
@@ -50,6 +61,7 @@ use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{ProbedHeads, Refusal};
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::operation::{OperationError, WriteAnswer};
+use starling_protocol::quorum::ReadHeads;
 use starling_telemetry::Scope;
 
 /// How long after its deadline a client's write may still report why it failed.
@@ -60,6 +72,19 @@ const FORWARDED_MARGIN: Duration = Duration::from_millis(5);
 
 /// A gathered bundle has room for this many writes before it grows.
 const USUAL_WRITES: usize = 16;
+
+/// A write that has no minter yet.
+pub(super) struct NewWrite {
+    pending: Box<PendingWrite>,
+    /// The heads that have come with a forwarded write.
+    probed: Option<Box<ReadHeads>>,
+}
+
+impl Step for NewWrite {
+    fn pending(&self) -> &PendingWrite {
+        &self.pending
+    }
+}
 
 impl Coordinator {
     /// Writes distinct keys for one client request.
@@ -77,7 +102,7 @@ impl Coordinator {
         outcomes.map(|outcome| outcome.map_err(|failure| *failure.error)).collect()
     }
 
-    /// Writes keys that another node has forwarded in one message.
+    /// Writes keys that another node has forwarded in one message. A refused write was not begun.
     pub(crate) async fn write_forwarded(
         self: &Arc<Self>,
         at: &StateStamp,
@@ -119,37 +144,39 @@ impl Coordinator {
         let Some(first) = writes.iter().min_by_key(|write| write.terms.deadline) else {
             return Vec::new();
         };
-        let (deadline, request_id) = (first.terms.deadline, Some(first.terms.request_id.clone()));
-        let is_gathered = writes.iter().any(|it| Some(&it.terms.request_id) != request_id.as_ref());
+        let is_gathered = writes.iter().any(|it| it.terms.request_id != first.terms.request_id);
         let origin = WriteOrigin {
             route,
             is_of_batch: writes.len() > 1 && !is_gathered,
             has_companions: is_gathered
                 && writes.iter().any(|it| it.mutation.path != first.mutation.path),
         };
-        let mut bundle = WriteBundle {
+        let driver = WriteDriver {
             coordinator: Arc::clone(self),
             layout: Arc::clone(layout),
             generation: self.runtime.generations.current(),
-            terms: CallOptions { at: layout.stamp, deadline, request_id },
+            terms: first.terms.of_calls(layout.stamp),
             suspended: self.runtime.suspended(),
             is_gathered,
-            is_round: false,
-            writes: Vec::with_capacity(writes.len()),
         };
+        let mut bundle = WriteBundle { driver, writes: Vec::with_capacity(writes.len()) };
+        let mut awaited = Vec::with_capacity(writes.len());
         let scope = Scope::present();
-        let awaited: Vec<_> = writes.into_iter().map(|it| bundle.add(it, origin, &scope)).collect();
-        let added = awaited.iter().zip(probed).filter(|(awaited, _)| awaited.is_ok());
-        for (pending, (_, probed)) in bundle.writes.iter_mut().zip(added) {
-            if let Some(probed) = probed {
-                pending.take_probed_heads(*probed, &self.runtime.instruments);
-            }
+        let mut probed = probed.into_iter();
+        for write in writes {
+            let probed = probed.next().flatten();
+            let begun = PendingWrite::new(&bundle.driver, write, origin, &scope);
+            awaited.push(begun.map(|(pending, awaited)| {
+                let probed = probed.and_then(|it| probe::received(&bundle.driver, &pending, *it));
+                bundle.writes.push(NewWrite { pending, probed });
+                awaited
+            }));
         }
         // A batch is a bundle already.
         if awaited.len() > 1 && !origin.is_forwarded() {
-            bundle.start()
+            bundle.start();
         } else {
-            bundle.gather()
+            bundle.gather();
         }
         let margin = if origin.is_forwarded() { FORWARDED_MARGIN } else { ANSWER_MARGIN };
         let mut outcomes = Vec::with_capacity(awaited.len());
@@ -163,217 +190,67 @@ impl Coordinator {
     }
 }
 
-impl Gathered for WriteBundle {
+impl WriteBundle<NewWrite> {
+    /// Starts the bundle together with simultaneous ones. A large value would delay those.
+    fn gather(self) {
+        let coordinator = Arc::clone(&self.driver.coordinator);
+        let Coordinator { writes: inbox, runtime, .. } = &*coordinator;
+        let is_taken = |first: &NewWrite| inbox.takes(runtime, &first.pending.scope);
+        if self.writes.first().is_some_and(is_taken)
+            && !self.writes.iter().any(|write| write.pending.is_large())
+        {
+            inbox.add(runtime, self);
+        } else {
+            self.start();
+        }
+    }
+}
+
+impl Gathered for WriteBundle<NewWrite> {
     fn terms(&mut self) -> &mut CallOptions {
-        &mut self.terms
+        &mut self.driver.terms
     }
 
     fn bytes(&self) -> usize {
-        self.writes.iter().map(|pending| pending.value_bytes().max(KEY_BYTES)).sum()
+        let values = self.writes.iter().map(|write| write.pending.value());
+        values.map(|value| value.map_or(0, |value| value.memory_bytes()).max(KEY_BYTES)).sum()
     }
 
     fn join(&mut self, mut other: Self) {
-        self.suspended = self.suspended.min(other.suspended);
-        self.is_gathered = true;
+        self.driver.suspended = self.driver.suspended.min(other.driver.suspended);
+        self.driver.is_gathered = true;
         self.writes.reserve(USUAL_WRITES.saturating_sub(self.writes.len()));
         self.writes.append(&mut other.writes);
     }
 
     /// Chooses the minter of each write, and starts a task for the writes of each minter.
     fn start(mut self) {
-        self.generation = self.coordinator.runtime.generations.current();
-        if self.generation.is_paused && !self.writes.is_empty() {
-            return self.spawn(|bundle| {
-                Box::pin(async move {
-                    bundle.generation.ended().await;
-                    bundle.start();
-                })
-            });
-        }
-        if self.coordinator.runtime.instruments.has(PlantedBug::WaitingWritesStay) {
-            self.generation = Arc::default();
-        }
-        self.choose_minters();
-        self.handle_exits();
-        while let Some(forwarded) = self.split_off_forwarded() {
-            forwarded.spawn(|mut bundle| {
-                Box::pin(async move {
-                    bundle.probe_minter().await;
-                    bundle.handle_exits();
-                    bundle.forward().await;
-                    bundle.handle_exits();
-                })
-            });
-        }
-        self.split_off_slow_reads();
-        self.enter_queues();
-        if !self.writes.is_empty() {
-            self.write_here();
-        }
-    }
-}
-
-impl WriteBundle {
-    /// Starts the bundle together with simultaneous ones. A large value would delay those.
-    fn gather(self) {
-        let coordinator = Arc::clone(&self.coordinator);
-        let (inbox, runtime) = (&coordinator.writes, &coordinator.runtime);
-        let takes = |first: &PendingWrite| inbox.takes(runtime, &first.scope);
-        match self.writes.first().is_some_and(takes)
-            && !self.writes.iter().any(PendingWrite::is_large)
-        {
-            true => inbox.add(runtime, self),
-            false => self.start(),
-        }
-    }
-
-    /// Lets each write that has to read a sick replica do so before it takes its turn, or all writes of its key would
-    /// wait for that replica. Such a write leads no round, because later writes can't share its read.
-    fn split_off_slow_reads(&mut self) {
-        if !self.writes.iter().any(PendingWrite::has_slow_read) {
-            return;
-        }
-        let slow: Vec<PendingWrite> = self.writes.extract_if(.., |it| it.has_slow_read()).collect();
-        for pending in slow {
-            if pending.origin.has_companions {
-                pending.send_back();
-                continue;
-            }
-            self.with(vec![pending]).spawn(|mut bundle| {
-                Box::pin(async move {
-                    bundle.read_sick_replicas().await;
-                    bundle.write_here();
-                })
-            });
-        }
-    }
-
-    fn write_here(self) {
-        self.spawn(|mut bundle| Box::pin(async move { bundle.read_and_store(Vec::new()).await }));
-    }
-
-    /// Takes the turns, reads, mints and replicates. `followers` share the round of the bundle's only write.
-    async fn read_and_store(&mut self, mut followers: Vec<Self>) {
-        let prefetch = self.prefetch_own_records();
-        tokio::select! {
-            biased;
-            () = self.pre_read(&mut followers) => {}
-            never = prefetch => match never {},
-        }
-        if !followers.is_empty() {
-            self.add_followers(followers);
-        }
-        self.store().await;
-    }
-
-    /// Stores writes that have their turns and heads, in a bundle of their own. It keeps the request id, to which the
-    /// turns belong.
-    fn split_off(&self, writes: Vec<PendingWrite>) {
-        Self { terms: self.terms.clone(), ..self.with(writes) }.spawn(|mut bundle| {
-            Box::pin(async move {
-                bundle.end_pre_read().await;
-                bundle.store().await;
-            })
-        });
-    }
-
-    async fn store(&mut self) {
-        if self.writes.len() > 1 && !self.is_round {
-            Box::pin(self.warm_own_records()).await;
-        }
-        if !self.writes.is_empty() {
-            let unfinished = self.generation.begin_mint();
-            let (minted, committed, _sending) = self.mint().await;
-            let lacking: Vec<PendingWrite> =
-                self.writes.extract_if(.., |it| it.share.is_lacking()).collect();
-            lacking.into_iter().for_each(|pending| self.split_off(vec![pending]));
-            self.handle_exits();
-            self.replicate(minted, committed, unfinished).await;
-        }
-    }
-
-    /// Removes the writes with an exit reason from the bundle, and handles each exit reason. None of these writes was minted.
-    fn handle_exits(&mut self) {
-        if self.writes.iter().all(|pending| pending.exit.is_none()) {
-            return;
-        }
-        let mut leaving: Vec<PendingWrite> =
-            self.writes.extract_if(.., |pending| pending.exit.is_some()).collect();
-        self.end_turns(&mut leaving);
-        // If the epoch has changed, restart the writes in the new one. Forwarded writes are restarted by their sender
-        // instead.
-        let may_start_over =
-            self.coordinator.layout.is_past(&self.terms.at) && Instant::now() < self.terms.deadline;
-        let (mut again, mut later) = (Vec::new(), Vec::new());
-        for mut pending in leaving {
-            pending.joined = None;
-            pending.set_waiting(false);
-            match pending.exit.take().expect("only writes with an exit reason were removed") {
-                ExitReason::Done(receipt) => {
-                    self.with(vec![pending]).spawn(|it| Box::pin(it.answer_retried(receipt)));
-                }
-                ExitReason::LeftRound => self.start_again(pending),
-                _ if may_start_over && !pending.origin.is_forwarded() => later.push(pending),
-                ExitReason::SteppedAside => pending.send_back(),
-                ExitReason::Closed => later.push(pending),
-                ExitReason::MustWait if pending.origin.has_companions => pending.send_back(),
-                ExitReason::MustWait => self.with(vec![pending]).start(),
-                ExitReason::Again => again.push(pending),
-                ExitReason::NoMinter => {
-                    self.with(vec![pending]).spawn(|it| Box::pin(it.keep_as_hint()))
-                }
-                ExitReason::Failed(error) => self.fail_or_retry(pending, *error),
-            }
-        }
-        for bundle in self.regroup(again) {
-            bundle.start();
-        }
-        for bundle in self.regroup(later) {
-            bundle.spawn(|it| Box::pin(it.start_in_next_epoch()));
-        }
-    }
-
-    /// Bundles writes that have left. Those of a round may have any deadlines, so each gets a bundle of its own.
-    fn regroup(&self, writes: Vec<PendingWrite>) -> Vec<Self> {
-        if self.is_round || writes.is_empty() {
-            writes.into_iter().map(|pending| self.with(vec![pending])).collect()
-        } else {
-            vec![self.with(writes)]
-        }
-    }
-
-    /// Fails a write, or retries it after a pause if its session is ahead of the replicas. The write has released its
-    /// turn, so the pause blocks no other write.
-    fn fail_or_retry(&self, mut pending: PendingWrite, error: OperationError) {
-        let is_ahead = matches!(error, OperationError::SessionAhead(_)) && pending.is_minted_here();
-        let Some(pause) =
-            pending.session_retries.next_pause(self.terms.deadline).filter(|_| is_ahead)
-        else {
-            return pending.answer(Err(unbegun(error)));
-        };
-        self.with(vec![pending]).spawn(|bundle| {
-            Box::pin(async move {
-                sleep(pause).await;
+        self.driver.generation = self.driver.runtime().generations.current();
+        if self.driver.generation.is_paused && !self.writes.is_empty() {
+            return self.spawn(|bundle| async move {
+                bundle.driver.generation.ended().await;
                 bundle.start();
-            })
-        });
-    }
-
-    async fn start_in_next_epoch(mut self) {
-        let current = Arc::clone(&self.coordinator.layout);
-        let next = current.present.wait_for(|present| *present != Some(self.terms.at));
-        let layout = timeout_at(self.terms.deadline, next).await.map(|()| current.serving());
-        if let Ok(Ok(layout)) = layout {
-            self.move_to(layout);
-            return self.start();
+            });
         }
-        let error = layout.ok().and_then(Result::err);
-        for pending in &mut self.writes {
-            let bucket = &pending.write.mutation.path.bucket;
-            let why =
-                format!("the properties of bucket {bucket} are being changed; retry in a moment");
-            let error = error.clone().unwrap_or(OperationError::NotReady(why));
-            pending.answer(Err(unbegun(error)));
+        let Self { mut driver, writes } = self;
+        if driver.has(PlantedBug::WaitingWritesStay) {
+            driver.generation = Arc::default();
         }
+        let mut local = Vec::with_capacity(writes.len());
+        let mut remote = Vec::new();
+        let mut exits = Vec::new();
+        for mut write in writes {
+            match choose_minter(&driver, &mut write.pending) {
+                Ok(Minter::Here { is_on_arrival }) => {
+                    local.push(LocalRound::new(write, is_on_arrival));
+                }
+                // Heads that came with the write were meant for this node, and are not passed on.
+                Ok(Minter::Remote(minter)) => remote.push(RemoteWrite::new(write.pending, minter)),
+                Err(reason) => exits.push(Exit { pending: write.pending, reason }),
+            }
+        }
+        driver.handle_exits(exits);
+        forward::start(&driver, remote);
+        WriteBundle { driver, writes: local }.enter_queues();
     }
 }

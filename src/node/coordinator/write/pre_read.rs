@@ -1,596 +1,549 @@
-//! The step before the mint: a write takes its turn, and reads the versions that it replaces (correctness, section 2,
-//! "Writes meet").
+//! The step before the mint: a round takes its turn, and reads the versions that it replaces.
 //!
-//! The key's first live replica grants the turns, so the second of two concurrent writes sees the first. A plain write
-//! asks that replica for a turn and for its heads. If the replica dies, hangs or is full, the next one is asked. That is safe,
-//! because the request writes nothing. A write with an `Idempotency-Key` does the same while its key is not busy. A write
-//! with a condition is minted by the first live replica, and takes its turn there.
-//!
-//! A write that has its turn asks further replicas for their heads, until its level is met. The local record counts
-//! without a request, because the mint reads it. So most bundles need one message to each replica.
+//! `protocol/quorum/pre_read.rs` decides whom each round asks. This file makes the calls, takes this node's own turns, and
+//! keeps the time.
 
 use std::iter::once;
+use std::sync::Arc;
 use std::time::Duration;
 
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
+use super::bundle::{Step, WriteBundle, WriteDriver};
+use super::exit::{Exit, ExitReason};
+use super::local::LocalRound;
+use super::mint::{FinishedRead, ReadRound};
+use super::minter::leave_to_first_replica;
+use super::pending::PendingWrite;
+use super::retried::refuse_known;
+use super::round::{HeldTurn, KeyHold, Round};
+use crate::coordinator::FAIL_OVER_AFTER;
 use crate::coordinator::fetched::summary_of;
 use crate::coordinator::read::Found;
-use crate::coordinator::write::bundle::{
-    ExitReason, OwnRecord, PendingWrite, WriteBundle, WriteTurn,
-};
-use crate::coordinator::write::retried::refuse_known;
-use crate::coordinator::{FAIL_OVER_AFTER, Reports};
-use crate::layout::ReplicaSet;
+use crate::memory::Growing;
 use crate::peers::calls::{CallOptions, PeerFailure};
-use crate::reach::CallAnswer;
-use crate::reach::{Answered, Calls, Question};
-use crate::replica::turns::{NoTurn, TurnKind};
+use crate::reach::{Answered, CallAnswer, Calls};
+use crate::replica::turns::{NoTurn, OwnTurn, TurnKind};
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::KeyAnswer;
-use starling_peer::messages::{KeyAsk, Part, Refusal, Resource};
+use starling_peer::messages::{KeyAnswer, KeyAsk, Refusal};
 use starling_protocol::causality::Summary;
-use starling_protocol::operation::{OperationError, Reached, ReplicaOutcome, Seen};
-use starling_protocol::quorum::{Mergeable, Places, Quorum, RepairMode, ReplicaIndex};
+use starling_protocol::operation::OperationError;
+use starling_protocol::quorum::{
+    KnownReplicas, Mergeable, Places, PreRead, PreReadAnswer, PreReadCommand, PreReadCommands,
+    PreReadPlan, RepairMode, ReplicaIndex, TurnSource,
+};
+use starling_storage::Space;
 use starling_storage::schema::record_key;
-use starling_types::Lifespan;
 
-/// The timeout of a request to end a turn. If the request is lost, the turn expires a little later anyway.
-const END_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// The maximum time reserved for an error to travel back to the forwarding node.
-const REFUSAL_TIME: Duration = Duration::from_millis(100);
-
-/// How long writes that have their turns and heads wait for the rest of their bundle.
+/// How long rounds that have their turns and heads wait for the rest of their bundle.
 const READY_WAIT: Duration = Duration::from_millis(5);
 
-/// The read before a write.
-#[derive(Clone, Default)]
-pub(super) struct PreRead {
-    /// Names the write in the calls of its bundle. The numbers rise within a bundle.
+/// A minter ignores probed heads for this long after a node has stepped aside or returned. They may have been read
+/// while the old minter's writes were still on their way.
+const SETTLED_AFTER: Duration = Duration::from_secs(5);
+
+/// A round that takes its turn and reads.
+struct ReadingRound {
+    /// Names the round in the calls. The numbers rise within a bundle.
     number: usize,
-    /// The heads that were found on other replicas.
-    pub read: Option<Summary>,
-    /// The replicas that count towards the level: those whose heads were read, and this one.
-    pub heard: Places,
-    /// Heads have come with the forwarded write. They count only if the local record has everything that they show.
-    pub is_probed: bool,
-    /// The replicas that were asked for their heads, and those of them that have responded or failed.
-    asked: Places,
-    ended: Places,
-    /// The replicas' outcomes, if the read driver has read the key.
-    reached: Option<Box<Reached>>,
-    is_waiting: bool,
-    /// The write goes on without the turn that it has asked for.
-    has_missed_turn: bool,
+    round: Round,
+    hold: KeyHold,
+    core: PreRead,
+    is_on_arrival: bool,
+    /// Set if the leader leaves at the end of this step.
+    exit: Option<ExitReason>,
 }
 
-/// The requests that are under way, each tagged with the write's number and the replica asked.
+impl Step for ReadingRound {
+    fn pending(&self) -> &PendingWrite {
+        self.round.leader()
+    }
+}
+
+/// The requests that are under way, each tagged with the round's number and the replica asked.
 struct PreReadCalls {
     calls: Calls<(usize, ReplicaIndex)>,
     /// The time within which the replicas that were asked usually respond.
     usual: Duration,
 }
 
-impl WriteBundle {
-    /// Call options whose deadline is half of the remaining time, which leaves the other half to later steps.
-    pub(super) fn half_time(&self) -> CallOptions {
-        let now = Instant::now();
-        let deadline = now + self.terms.deadline.saturating_duration_since(now) / 2;
-        CallOptions { deadline, ..self.terms.clone() }
+/// The replicas of one key, as this node knows them now.
+struct ReplicasNow<'a> {
+    driver: &'a WriteDriver,
+    pending: &'a PendingWrite,
+    open: &'a PreReadCalls,
+}
+
+impl KnownReplicas for ReplicasNow<'_> {
+    fn is_healthy(&self, replica: ReplicaIndex) -> bool {
+        self.driver.coordinator.is_healthy(&self.pending.set, replica)
     }
 
-    /// The call options for a turn, and for the reads that follow it at once. A round of a busy key waits longer, because
-    /// the other minters' turns are ahead of it. Without a turn, it would delay them all at the key's lock.
-    fn turn_terms(&mut self) -> CallOptions {
-        let mut terms = self.half_time();
-        if !self.may_wait() || self.writes[0].turn_kind() == TurnKind::Alone {
-            return terms;
-        }
-        let pending = &mut self.writes[0];
-        let key = record_key(pending.set.vnode, pending.path());
-        if self.coordinator.replica.locks.is_any_locked(once(&key[..])) {
-            pending.note_busy_key();
-        }
-        terms.deadline = pending.busy_until.map_or(terms.deadline, |it| it.max(terms.deadline));
-        terms
+    fn candidates(&self) -> SmallVec<ReplicaIndex, 5> {
+        self.driver.coordinator.candidates(&self.pending.set)
     }
 
-    /// The call options for the read driver. With a session, the read times out slightly early, so that its error
-    /// reaches the forwarding node in time. Otherwise that node would tell the client that the write may have been
-    /// applied.
-    pub(super) fn read_terms(&self) -> CallOptions {
-        let mut terms = self.terms.clone();
-        if self.writes.iter().any(PendingWrite::has_demand) {
-            terms.deadline -= (self.time_left() / 10).min(REFUSAL_TIME);
-        }
-        terms
+    fn has_unsent_message(&self, replica: ReplicaIndex) -> bool {
+        self.open.calls.has_unsent(self.pending.set.peer(replica))
     }
 
-    /// Gets each write its turn and its heads. A write whose turn does not come in time goes on without one. If a replica
-    /// is slow, the writes that don't wait for it go on in a bundle of their own.
-    pub(super) async fn pre_read(&mut self, followers: &mut Vec<Self>) {
-        let (coordinator, begun) = (self.coordinator.clone(), Instant::now());
-        let new_calls = |it: &Self, terms| {
-            // Calls about one key may wait.
-            let may_wait = it.may_wait() && !it.writes[0].search.mints_on_arrival;
-            let keys = if may_wait { 1 } else { it.writes.len().max(2) };
-            Calls::new(&coordinator.peers, terms, keys)
+    fn has_stand_ins(&self) -> bool {
+        let set = &self.pending.set;
+        self.pending.is_sloppy && set.indices().any(|replica| !set.is_up(replica))
+    }
+}
+
+impl WriteBundle<LocalRound> {
+    /// Gets each round its turn and its heads, and returns the rounds that may be minted. Meanwhile this node's disk fetches
+    /// their records.
+    pub(super) async fn pre_read(self) -> WriteBundle<ReadRound> {
+        let Self { driver, writes } = self;
+        let store = Arc::clone(&driver.coordinator.disk.store);
+        let keys = writes.iter().map(|it| record_key(it.pending().set.vnode, it.pending().path()));
+        let keys = keys.collect();
+        let prefetch = async {
+            store.warm(Space::Records, keys).await;
+            std::future::pending().await
         };
-        let terms = self.turn_terms();
-        let mut open = PreReadCalls { calls: new_calls(self, terms), usual: Duration::ZERO };
-        let vnodes = coordinator.replica.vnodes.view();
-        for index in 0..self.writes.len() {
-            let needs_own_turn = self.needs_first_replica(&self.writes[index]);
-            let needs_turn = self.needs_turn(&self.writes[index]);
-            let pending = &mut self.writes[index];
-            pending.forget_probe_before(&self.generation);
-            pending
-                .begin_pre_read(index, coordinator.replica.is_whole_in(&vnodes, pending.set.vnode));
-            if needs_own_turn {
-                pending.turn = WriteTurn::Due;
-            } else if needs_turn {
-                self.ask_next_giver(index, &mut open);
-            }
+        let mut bundle = WriteBundle { writes: ReadingRound::of_all(&driver, writes), driver };
+        let read = async {
+            bundle.read().await;
+            bundle.finish().await
+        };
+        tokio::select! {
+            biased;
+            read = read => read,
+            never = prefetch => never,
         }
-        drop(vnodes);
-        coordinator.hedging.earn(self.writes.len());
-        let (mut checked, mut ready_until): (Option<Instant>, Option<Instant>) = (None, None);
+    }
+}
+
+impl WriteBundle<ReadingRound> {
+    /// Runs until no round waits. A round whose turn does not come in time goes on without one. If a replica is slow, the
+    /// rounds that don't wait for it go on in a bundle of their own.
+    async fn read(&mut self) {
+        let begun = Instant::now();
+        let mut terms = self.driver.half_time();
+        if self.may_wait() {
+            terms.deadline = self.writes[0].turn_deadline(&self.driver, terms.deadline);
+        }
+        let mut open = PreReadCalls { calls: self.new_calls(terms), usual: Duration::ZERO };
+        for reading in &mut self.writes {
+            reading.step(&self.driver, &mut open, |core, replicas| core.begin(replicas));
+        }
+        self.driver.coordinator.hedging.earn(self.writes.len());
+        // When the silent replicas were last checked, and until when ready rounds wait for the others.
+        let mut checked: Option<Instant> = None;
+        let mut ready_until: Option<Instant> = None;
         loop {
-            let has_waited = self.take_own_turns().await;
-            if has_waited || checked.is_some() {
-                self.update_round(followers);
+            let must_wait = self.take_own_turns();
+            if must_wait {
+                Box::pin(self.writes[0].wait_for_own_turn(&self.driver)).await;
             }
-            if has_waited || (checked.is_some() && open.calls.is_empty()) {
-                open.calls = new_calls(self, self.half_time());
+            if (must_wait || checked.is_some()) && self.may_wait() {
+                self.writes[0].take_waiting_writes(&mut self.driver);
             }
-            (0..self.writes.len()).for_each(|index| self.ask_for_heads(index, &mut open, false));
-            let ready = self.writes.iter().filter(|pending| !pending.pre_read.is_waiting).count();
-            let is_planted = coordinator.runtime.instruments.has(PlantedBug::BundleSharesRead);
-            if is_planted && self.is_gathered && ready > 0 {
-                return self.handle_exits();
+            if must_wait || (checked.is_some() && open.calls.is_empty()) {
+                open.calls = self.new_calls(self.driver.half_time());
             }
-            if ready == self.writes.len() {
-                break;
+            for reading in &mut self.writes {
+                reading.step(&self.driver, &mut open, |core, replicas| core.proceed(replicas));
             }
-            let mut until = checked.map_or(begun + open.usual, |at| at + FAIL_OVER_AFTER);
-            let check_at = until;
+            let ready = self.writes.iter().filter(|reading| !reading.core.is_waiting()).count();
+            if ready == self.writes.len() || (ready > 0 && shares_read(&self.driver)) {
+                return;
+            }
+            let check_at = checked.map_or(begun + open.usual, |at| at + FAIL_OVER_AFTER);
+            let mut until = check_at;
             if ready > 0 {
                 until = until.min(*ready_until.get_or_insert_with(|| Instant::now() + READY_WAIT));
             }
-            let mut next = open.calls.next_until(until).await;
-            if next.is_none() && (until == check_at || open.calls.is_empty()) {
-                self.check_silent(&mut open, checked.is_none());
-                checked = Some(Instant::now());
-            } else if next.is_none() {
-                let ready: Vec<_> =
-                    self.writes.extract_if(.., |it| !it.pre_read.is_waiting).collect();
-                if !ready.is_empty() {
-                    self.split_off(ready);
+            match open.calls.next_until(until).await {
+                Some(first) => self.take_message(first, &mut open),
+                None if until == check_at || open.calls.is_empty() => {
+                    self.check_silent(&mut open, checked.is_none());
+                    checked = Some(Instant::now());
                 }
-            }
-            debug_assert!(
-                self.writes.is_sorted_by_key(|it| it.pre_read.number),
-                "the search needs that"
-            );
-            while let Some(((number, replica), answer)) = next {
-                if let Ok(index) =
-                    self.writes.binary_search_by_key(&number, |it| it.pre_read.number)
-                {
-                    self.take_pre_read(index, replica, answer, &mut open);
-                }
-                next = open.calls.next_of_message();
-            }
-        }
-        self.end_pre_read().await;
-    }
-
-    /// Adds waiting writes to the round of a write whose turn was late, before its read begins.
-    fn update_round(&mut self, followers: &mut Vec<Self>) {
-        if !self.may_wait() {
-            return;
-        }
-        let PendingWrite { turn, pre_read, exit, .. } = &self.writes[0];
-        if matches!(turn, WriteTurn::Asked(_)) {
-            return self.writes[0].leave_queue_if_alone();
-        }
-        let has_begun = pre_read.asked != Places::default();
-        // Waiting writes may have enough time left to get their turn.
-        let may_grow = !has_begun && !pre_read.has_missed_turn && exit.is_none();
-        let has_grown = may_grow && self.take_waiting_round(followers);
-        let instruments = &self.coordinator.runtime.instruments;
-        let is_planted = instruments.has(PlantedBug::RunningReadJoined)
-            || instruments.has(PlantedBug::RoundSharesProbe);
-        if has_grown && !is_planted {
-            // The heads that came with the turn are still replaced, but they are too old to count for the level.
-            let pending = &mut self.writes[0];
-            pending.pre_read.heard = pending.own_place();
-        }
-    }
-
-    /// Reads the heads of the only write's sick replicas. [`Self::pre_read`] asks again if one does not respond.
-    pub(super) async fn read_sick_replicas(&mut self) {
-        let pending = &self.writes[0];
-        let set = &pending.set;
-        let mut calls = Calls::new(&self.coordinator.peers, self.half_time(), 1);
-        for replica in set.indices().filter(|it| reads_slowly(set, *it)) {
-            calls.ask(set.peer(replica), replica, self.heads_request(pending, replica));
-        }
-        while let Some((replica, answer)) = calls.next().await {
-            if let Ok(CallAnswer::Key(KeyAnswer::Heads(heads))) = answer
-                && let Some(heads) = summary_of(heads)
-            {
-                self.writes[0].pre_read.heard.insert(replica);
-                self.writes[0].pre_read.add(heads);
+                None => self.split_off_ready(),
             }
         }
     }
 
-    /// Requests a write's turn from the next healthy replica. Only replicas that precede this node in the replica set are
-    /// asked. After them, this node grants the turn itself.
-    fn ask_next_giver(&mut self, index: usize, open: &mut PreReadCalls) {
-        let pending = &self.writes[index];
-        let after = if let WriteTurn::Asked(replica) = pending.turn { Some(replica) } else { None };
-        let set = &pending.set;
-        debug_assert!(set.local.is_some(), "only a replica mints");
-        let mut earlier = set.indices().take_while(|next| Some(*next) < set.local);
-        let giver =
-            earlier.find(|next| Some(*next) > after && self.coordinator.is_healthy(set, *next));
-        if let Some(giver) = giver {
-            open.ask(pending, giver, self.question(pending, self.turn_request(pending)));
-        }
-        self.writes[index].turn = giver.map_or(WriteTurn::Due, WriteTurn::Asked);
+    /// Only calls about one key may wait at the replica.
+    fn new_calls(&self, terms: CallOptions) -> Calls<(usize, ReplicaIndex)> {
+        let may_wait = self.may_wait() && !self.writes[0].is_on_arrival;
+        let keys = if may_wait { 1 } else { self.writes.len().max(2) };
+        Calls::new(&self.driver.coordinator.peers, terms, keys)
     }
 
-    fn turn_request(&self, pending: &PendingWrite) -> KeyAsk {
-        let (path, table) = (pending.path().clone(), pending.set.vnode.table);
-        if pending.turn_kind() == TurnKind::Alone {
-            return KeyAsk::LoneTurn { path, table };
-        }
-        KeyAsk::Turn { path, table, is_over: false }
-    }
-
-    /// Takes the turns that this node grants. True if it had to wait.
-    async fn take_own_turns(&mut self) -> bool {
-        let is_due = |pending: &PendingWrite| matches!(pending.turn, WriteTurn::Due);
+    /// Takes the free turns that this node is to give. True if the only round has to wait for its turn.
+    fn take_own_turns(&mut self) -> bool {
+        let is_due = |reading: &ReadingRound| reading.core.is_own_turn_due();
         if !self.writes.iter().any(is_due) {
             return false;
         }
-        let due = self.writes.iter().filter(|it| is_due(it)).map(PendingWrite::path);
-        let mut taken = self.coordinator.replica.turns.take_own_free(due);
-        let has_to_wait = self.may_wait() && taken[0].is_none();
-        let mut may_go_on = has_to_wait;
-        if has_to_wait {
-            self.writes[0].leave_queue_if_alone();
-            // The write ahead may be acknowledged meanwhile, and yet never arrive here.
-            self.forget_first_probe();
-            let until = self.turn_terms().deadline;
-            let pending = &self.writes[0];
-            let turns = &self.coordinator.replica.turns;
-            let taking = turns.take_own(pending.path(), pending.turn_kind(), until);
-            match Box::pin(self.generation.interrupt(taking)).await {
-                Some(Err(NoTurn::Excess)) => {
-                    self.writes[0].refuse_as_excess();
-                    return true;
-                }
-                Some(Err(NoTurn::TimedOut)) => self.writes[0].pre_read.has_missed_turn = true,
-                Some(Ok(turn)) => taken[0] = Some(turn),
-                None => may_go_on = false,
+        let paths = self.writes.iter().filter(|it| is_due(it)).map(|it| it.pending().path());
+        let taken = self.driver.coordinator.replica.turns.take_own_free(paths);
+        if self.may_wait() && taken[0].is_none() {
+            return true;
+        }
+        for (reading, turn) in self.writes.iter_mut().filter(|it| is_due(it)).zip(taken) {
+            match turn {
+                Some(turn) => reading.hold_own_turn(turn),
+                None => reading.leave(ExitReason::MustWait),
             }
         }
-        for (pending, turn) in self.writes.iter_mut().filter(|it| is_due(it)).zip(taken) {
-            pending.exit = (turn.is_none() && !may_go_on).then_some(ExitReason::MustWait);
-            pending.turn = turn.map_or(WriteTurn::None, WriteTurn::Own);
-        }
-        if has_to_wait {
-            Box::pin(self.return_useless_turn()).await;
-        }
-        has_to_wait
+        false
     }
 
-    /// Once a write has its turn, asks as many replicas for their heads as its level still needs. `distrusts_open`
-    /// leaves the replicas that have yet to respond out of that count. Fallbacks are left to the read driver.
-    fn ask_for_heads(&mut self, index: usize, open: &mut PreReadCalls, distrusts_open: bool) {
-        let pending = &self.writes[index];
-        let PendingWrite { set, pre_read, turn, exit, .. } = pending;
-        let awaits_turn = matches!(turn, WriteTurn::Asked(_) | WriteTurn::Due);
-        let (mut asked, mut is_waiting) = (pre_read.asked, awaits_turn);
-        let has_stand_ins = pending.is_sloppy && set.indices().any(|replica| !set.is_up(replica));
-        if !awaits_turn
-            && !has_stand_ins
-            && exit.is_none()
-            && !self.has_read(pending, pre_read.heard)
-        {
-            let is_open = |it: &ReplicaIndex| pre_read.asked.has(*it) && !pre_read.ended.has(*it);
-            let mut expected = pre_read.heard;
-            set.indices()
-                .filter(|it| !distrusts_open && is_open(it))
-                .for_each(|it| expected.insert(it));
-            let mut untried = self.coordinator.candidates(set);
-            untried.retain(|it| {
-                !pre_read.asked.and(pre_read.heard).has(*it) && self.counts(pending, *it)
-            });
-            if let [first, second, ..] = untried[..]
-                && !open.calls.has_unsent(set.peer(first))
-                && open.calls.has_unsent(set.peer(second))
-                && self.coordinator.is_healthy(set, second)
-            {
-                untried.swap(0, 1);
+    /// Passes on all responses of one message. Those of rounds that were split off are ignored.
+    fn take_message(&mut self, first: ((usize, ReplicaIndex), Answered), open: &mut PreReadCalls) {
+        let mut next = Some(first);
+        while let Some(((number, replica), answer)) = next {
+            if let Ok(index) = self.writes.binary_search_by_key(&number, |it| it.number) {
+                self.writes[index].step(&self.driver, open, |core, replicas| {
+                    core.answered(replica, parse(answer), replicas)
+                });
             }
-            for replica in self.replicas_to_read(pending, expected, untried) {
-                open.ask(pending, replica, self.heads_request(pending, replica));
-                asked.insert(replica);
-            }
-            is_waiting |= asked != pre_read.ended;
-        }
-        let pre_read = &mut self.writes[index].pre_read;
-        (pre_read.asked, pre_read.is_waiting) = (asked, is_waiting);
-    }
-
-    /// Takes from `candidates` as many replicas as a write needs to read, beside the `expected` ones.
-    pub(super) fn replicas_to_read(
-        &self,
-        pending: &PendingWrite,
-        mut expected: Places,
-        candidates: impl IntoIterator<Item = ReplicaIndex>,
-    ) -> impl Iterator<Item = ReplicaIndex> {
-        candidates.into_iter().take_while(move |replica| {
-            let is_needed = !self.has_read(pending, expected);
-            expected.insert(*replica);
-            is_needed
-        })
-    }
-
-    pub(super) fn heads_request(&self, pending: &PendingWrite, replica: ReplicaIndex) -> Question {
-        let path = pending.path().clone();
-        let table = pending.set.vnode_at(replica).table;
-        self.question(pending, KeyAsk::Read { path, table, part: Part::Heads })
-    }
-
-    /// Whether the heads of these replicas are enough for a write.
-    fn has_read(&self, pending: &PendingWrite, heard: Places) -> bool {
-        let is_met = |quorum: &Quorum| quorum.members.among(heard).count() >= quorum.required;
-        !pending.needs_read()
-            || self.coordinator.read_quorums(&pending.set, pending.level).iter().all(is_met)
-    }
-
-    pub(super) fn counts(
-        &self,
-        PendingWrite { set, level, .. }: &PendingWrite,
-        replica: ReplicaIndex,
-    ) -> bool {
-        replica.0 < set.n()
-            || self.coordinator.read_quorums(set, *level).iter().any(|it| it.members.has(replica))
-    }
-
-    fn take_pre_read(
-        &mut self,
-        index: usize,
-        replica: ReplicaIndex,
-        answer: Answered,
-        open: &mut PreReadCalls,
-    ) {
-        let pending = &mut self.writes[index];
-        let is_giver = matches!(pending.turn, WriteTurn::Asked(asked) if asked == replica);
-        let heads = match answer {
-            Ok(CallAnswer::Key(KeyAnswer::Heads(heads))) => {
-                pending.pre_read.ended.insert(replica);
-                summary_of(heads)
-            }
-            Ok(CallAnswer::Key(KeyAnswer::Turn(Some(heads)))) if is_giver => {
-                pending.turn = WriteTurn::Given(replica);
-                heads.ok().and_then(summary_of)
-            }
-            Ok(CallAnswer::Key(KeyAnswer::Turn(None)))
-                if is_giver && pending.search.mints_on_arrival =>
-            {
-                return self.leave_to_first_replica(index);
-            }
-            Ok(CallAnswer::Key(KeyAnswer::Turn(None))) if is_giver => {
-                (pending.turn, pending.exit) = (WriteTurn::None, Some(ExitReason::MustWait));
-                None
-            }
-            Err(PeerFailure::Refused(Refusal::Later)) if is_giver => {
-                return pending.refuse_as_excess();
-            }
-            Err(PeerFailure::Refused(Refusal::DiskFull)) if is_giver => {
-                return self.ask_next_giver(index, open);
-            }
-            _ if is_giver => {
-                pending.pre_read.has_missed_turn = true;
-                return self.ask_next_giver(index, open);
-            }
-            _ if pending.pre_read.asked.has(replica) => {
-                return pending.pre_read.ended.insert(replica);
-            }
-            _ => None,
-        };
-        if let Some(heads) = heads {
-            pending.pre_read.heard.insert(replica);
-            pending.pre_read.add(heads);
+            next = open.calls.next_of_message();
         }
     }
 
     /// Turns from silent replicas to others. A read does so after the usual time if the hedging budget allows it, and
-    /// later in any case. A turn is asked of the next replica only once the silent one is sick or no longer live.
+    /// later in any case.
     fn check_silent(&mut self, open: &mut PreReadCalls, is_hedge: bool) {
-        let coordinator = self.coordinator.clone();
-        let is_reading =
-            |it: &PendingWrite| it.pre_read.is_waiting && it.pre_read.asked != it.pre_read.ended;
-        let asks_more =
-            self.writes.iter().any(is_reading) && (!is_hedge || coordinator.hedging.spend());
-        for index in 0..self.writes.len() {
-            let PendingWrite { turn, set, pre_read, .. } = &self.writes[index];
-            let asked = pre_read.asked;
-            if matches!(turn, WriteTurn::Asked(giver) if !coordinator.is_healthy(set, *giver)) {
-                self.ask_next_giver(index, open);
-            } else if asks_more {
-                self.ask_for_heads(index, open, true);
-            }
-            if self.writes[index].pre_read.asked != asked {
-                coordinator.count_extra_read(is_hedge);
-            }
-        }
-    }
-
-    /// Checks what each write has read. If that is not enough, the write goes alone, and the read driver takes over:
-    /// it knows fallbacks and sessions, and says why a read fails.
-    pub(super) async fn end_pre_read(&mut self) {
-        for index in 0..self.writes.len() {
-            let pending = &self.writes[index];
-            let covers =
-                |demand| pending.pre_read.read.as_ref().is_some_and(|it| it.covers(&demand));
-            let is_read = self.has_read(pending, pending.pre_read.heard)
-                && self.demand_of(pending).is_none_or(|demand| covers(demand.dots));
-            let outcome = match () {
-                () if pending.exit.is_some() => continue,
-                () if is_read => Ok(()),
-                () if self.may_wait() => {
-                    Box::pin(self.read_alone()).await.map_err(|it| it.of_a_write().into())
+        let coordinator = &self.driver.coordinator;
+        let reads_more = self.writes.iter().any(|reading| reading.core.awaits_heads())
+            && (!is_hedge || coordinator.hedging.spend());
+        for reading in &mut self.writes {
+            reading.step(&self.driver, open, |core, replicas| {
+                let commands = core.heard_nothing(reads_more, replicas);
+                if matches!(commands.first(), Some(PreReadCommand::AskForHeads(_))) {
+                    coordinator.count_extra_read(is_hedge);
                 }
-                () => Err(ExitReason::MustWait),
+                commands
+            });
+        }
+    }
+
+    fn split_off_ready(&mut self) {
+        let ready = self.writes.extract_if(.., |reading| !reading.core.is_waiting()).collect();
+        self.driver.split_off(ready).spawn(|bundle| async move {
+            bundle.finish().await.store(Growing::default()).await;
+        });
+    }
+
+    /// Checks what each round has read, and handles the writes that leave.
+    async fn finish(self) -> WriteBundle<ReadRound> {
+        let may_wait = self.may_wait();
+        let is_shared = self.writes[0].round.is_shared();
+        let Self { mut driver, writes } = self;
+        let mut ready = Vec::with_capacity(writes.len());
+        let mut exits = Vec::new();
+        for ReadingRound { round, mut hold, core, is_on_arrival, exit, .. } in writes {
+            if let Some(giver) = core.giver() {
+                hold.turn = HeldTurn::Given(giver);
+            }
+            let leader = round.leader();
+            let read = match exit {
+                Some(reason) => Err(reason),
+                None if is_enough(&driver, leader, &core) => Ok(FinishedRead::from(core)),
+                None if may_wait => Box::pin(read_alone(&driver, leader, core)).await,
+                None => Err(ExitReason::MustWait),
             };
-            let pending = &mut self.writes[index];
-            if pending.search.mints_on_arrival
-                && self.coordinator.runtime.instruments.has(PlantedBug::OnlyOwnReceiptsChecked)
-            {
-                pending.exit = outcome.err();
-                continue;
+            let skips_receipts = shares_read(&driver)
+                || (is_on_arrival && driver.has(PlantedBug::OnlyOwnReceiptsChecked));
+            let checked = read.and_then(|read| match known_write(&driver, leader, &read) {
+                Some(reason) if !skips_receipts => Err(reason),
+                _ => Ok(read),
+            });
+            match checked {
+                Ok(read) if is_shared => {
+                    ready.extend(share_read(&driver, ReadRound { round, hold, read }, &mut exits));
+                }
+                Ok(read) => ready.push(ReadRound { round, hold, read }),
+                Err(reason) => {
+                    hold.release(&driver, leader);
+                    // The followers start again.
+                    let reasons = once(reason).chain(std::iter::repeat(ExitReason::LeftRound));
+                    let leaving = round.into_writes().zip(reasons);
+                    exits.extend(leaving.map(|(pending, reason)| Exit { pending, reason }));
+                }
             }
-            let now_ms = || self.coordinator.runtime.shared_ms();
-            let refuse = |read| refuse_known(read, &pending.write, now_ms);
-            pending.exit =
-                outcome.and_then(|()| pending.pre_read.read.as_ref().map_or(Ok(()), refuse)).err();
         }
-        self.handle_exits();
-    }
-
-    /// Reads the heads of the bundle's only key with the read driver. A write with a demand reads all of them again,
-    /// because the driver itself must see the records to check the demand.
-    async fn read_alone(&mut self) -> Result<(), OperationError> {
-        let (coordinator, pending) = (&self.coordinator, &self.writes[0]);
-        let demand = self.demand_of(pending);
-        let supplied = if demand.is_some() { Places::default() } else { pending.pre_read.heard };
-        let (set, quorums) = (
-            pending.counted_set(&self.layout),
-            coordinator.read_quorums(&pending.set, pending.level),
-        );
-        let mut reading =
-            coordinator.reading(pending.path(), set, quorums, RepairMode::Off, supplied)?;
-        reading.demand(demand);
-        coordinator.read(&self.read_terms(), std::slice::from_mut(&mut reading)).await;
-        let Found::<Summary> { finished, reached, .. } = reading.take_outcome()?;
-        drop(reading);
-        let pending = &mut self.writes[0];
-        if pending.has_demand() && pending.own_record == OwnRecord::Counted {
-            pending.own_record = OwnRecord::NotCounted;
+        if is_shared {
+            driver.is_gathered = false;
+            driver.handle_exits_singly(exits);
+            driver
+                .use_latest_deadline(ready.iter().flat_map(|it| it.round.writes()).map(|it| &**it));
+        } else {
+            driver.handle_exits(exits);
         }
-        pending.pre_read.add(finished.merged);
-        pending.pre_read.reached = Some(Box::new(reached));
-        Ok(())
+        WriteBundle { driver, writes: ready }
     }
+}
 
-    /// Ends the turns of writes that leave the bundle, and discards their read results.
-    pub(super) fn end_turns(&self, leaving: &mut [PendingWrite]) {
-        let terms = CallOptions { deadline: Instant::now() + END_TIMEOUT, ..self.terms.clone() };
-        let mut calls = Calls::new(&self.coordinator.peers, terms, leaving.len());
-        for pending in leaving {
-            if let WriteTurn::Given(giver) = std::mem::take(&mut pending.turn) {
-                let (path, table) = (pending.path().clone(), pending.set.vnode.table);
-                let end = KeyAsk::Turn { path, table, is_over: true };
-                calls.ask(pending.set.peer(giver), (), self.question(pending, end));
+impl ReadingRound {
+    fn of_all(driver: &WriteDriver, all: Vec<LocalRound>) -> Vec<Self> {
+        let replica = &driver.coordinator.replica;
+        let vnodes = replica.vnodes.view();
+        let of_one = |(number, local): (usize, LocalRound)| {
+            let LocalRound { round, ticket, heads, is_on_arrival } = local;
+            let leader = round.leader();
+            let is_whole = replica.is_whole_in(&vnodes, leader.set.vnode);
+            let mut heads = heads.map(|heads| *heads).unwrap_or_default();
+            if heads.is_probed && driver.generation.is_younger_than(SETTLED_AFTER) {
+                heads.forget_probe();
             }
-            (pending.pre_read, pending.ticket) = (PreRead::default(), None);
+            let core = PreRead::new(plan(driver, leader, is_on_arrival, is_whole), heads);
+            let hold = KeyHold { turn: HeldTurn::None, ticket };
+            Self { number, round, hold, core, is_on_arrival, exit: None }
+        };
+        all.into_iter().enumerate().map(of_one).collect()
+    }
+
+    /// Gives the core an event, and carries out its commands.
+    fn step(
+        &mut self,
+        driver: &WriteDriver,
+        open: &mut PreReadCalls,
+        event: impl FnOnce(&mut PreRead, &ReplicasNow<'_>) -> PreReadCommands,
+    ) {
+        let replicas = ReplicasNow { driver, pending: self.round.leader(), open };
+        for command in event(&mut self.core, &replicas) {
+            self.carry_out(driver, open, command);
         }
-        // If a call fails, its turn ends by itself.
-        calls.finish_elsewhere(|(), _| {});
+    }
+
+    fn carry_out(
+        &mut self,
+        driver: &WriteDriver,
+        open: &mut PreReadCalls,
+        command: PreReadCommand,
+    ) {
+        let leader = self.round.leader();
+        let (replica, question) = match command {
+            PreReadCommand::AskForTurn(giver) => {
+                (giver, driver.question(leader, self.turn_request()))
+            }
+            PreReadCommand::AskForHeads(replica) => {
+                (replica, driver.heads_request(leader, replica))
+            }
+            PreReadCommand::LeaveBusyKey if self.is_on_arrival => {
+                let reason = leave_to_first_replica(driver, self.round.leader_mut());
+                return self.leave(reason);
+            }
+            PreReadCommand::LeaveBusyKey => return self.leave(ExitReason::MustWait),
+            PreReadCommand::Refuse => return self.leave(leader.unminted_timeout().into()),
+        };
+        let peer = leader.set.peer(replica);
+        open.usual = open.usual.max(peer.latency.hedge_after()).min(FAIL_OVER_AFTER);
+        open.calls.ask(peer, (self.number, replica), question);
+    }
+
+    fn leave(&mut self, reason: ExitReason) {
+        self.core.leave();
+        self.exit = Some(reason);
+    }
+
+    /// A write goes alone if it can't share a round, or has gone past the queue.
+    fn turn_kind(&self) -> TurnKind {
+        if self.hold.ticket.is_some() && self.pending().may_share_round() {
+            TurnKind::Round
+        } else {
+            TurnKind::Alone
+        }
+    }
+
+    fn turn_request(&self) -> KeyAsk {
+        let path = self.pending().path().clone();
+        let table = self.pending().set.vnode.table;
+        match self.turn_kind() {
+            TurnKind::Round => KeyAsk::Turn { path, table, is_over: false },
+            TurnKind::Alone => KeyAsk::LoneTurn { path, table },
+        }
+    }
+
+    /// The end of the wait for a turn. A round of a busy key waits beyond `half_time`, because the other minters' turns are
+    /// ahead of it. Without a turn, it would delay them all at the key's lock.
+    fn turn_deadline(&mut self, driver: &WriteDriver, half_time: Instant) -> Instant {
+        if self.turn_kind() == TurnKind::Alone {
+            return half_time;
+        }
+        let leader = self.round.leader_mut();
+        let key = record_key(leader.set.vnode, leader.path());
+        if driver.coordinator.replica.locks.is_any_locked(once(&key[..])) {
+            leader.note_busy_key();
+        }
+        leader.past.busy_until.map_or(half_time, |until| until.max(half_time))
+    }
+
+    /// Lets the key's rounds pass a write that goes alone and has to wait for its turn.
+    fn leave_queue_if_alone(&mut self) {
+        if self.turn_kind() == TurnKind::Alone {
+            self.hold.ticket = None;
+        }
+    }
+
+    fn hold_own_turn(&mut self, turn: OwnTurn) {
+        self.hold.turn = HeldTurn::Own(turn);
+        self.core.settle_own_turn(true);
+    }
+
+    async fn wait_for_own_turn(&mut self, driver: &WriteDriver) {
+        self.leave_queue_if_alone();
+        // The write ahead may be acknowledged meanwhile, and yet never arrive here.
+        if !driver.has(PlantedBug::RoundSharesProbe) {
+            self.core.forget_probe();
+        }
+        let until = self.turn_deadline(driver, driver.half_time().deadline);
+        let turns = &driver.coordinator.replica.turns;
+        let taking = turns.take_own(self.pending().path(), self.turn_kind(), until);
+        match driver.generation.interrupt(taking).await {
+            Some(Ok(turn)) => {
+                self.hold_own_turn(turn);
+                self.return_useless_turn(driver).await;
+            }
+            Some(Err(NoTurn::TimedOut)) => self.core.settle_own_turn(false),
+            Some(Err(NoTurn::Excess)) => self.leave(self.pending().unminted_timeout().into()),
+            None => self.leave(ExitReason::MustWait),
+        }
+    }
+
+    /// Ends the turn if the local record fails the write's conditions. The write still has to read before it is refused,
+    /// and the next write need not wait for that.
+    async fn return_useless_turn(&mut self, driver: &WriteDriver) {
+        let leader = self.round.leader_mut();
+        if leader.past.has_returned_turn || !leader.has_conditions() {
+            return;
+        }
+        let place = leader.place();
+        let reading = driver.coordinator.replica.inspect(&place);
+        let Some(Some(here)) = driver.generation.interrupt(reading).await else { return };
+        if !leader.holds_for_record(&here, driver.runtime().shared_ms()) {
+            self.hold.turn = HeldTurn::Returned;
+            leader.past.has_returned_turn = true;
+        }
+    }
+
+    /// Takes the writes that have queued up while this round waited for its turn. Otherwise they would wait for the turns
+    /// of all other minters once more.
+    fn take_waiting_writes(&mut self, driver: &mut WriteDriver) {
+        if self.core.awaits_giver() {
+            return self.leave_queue_if_alone();
+        }
+        if !self.core.takes_more_writes() || !self.pending().may_share_round() {
+            return;
+        }
+        let Some(ticket) = &self.hold.ticket else { return };
+        let fit = self.round.fit(driver, self.is_on_arrival);
+        let Some(waiting) = ticket.take_waiting(|other| fit.takes(&other.fit)) else { return };
+        self.round.join(driver, waiting);
+        if driver.has(PlantedBug::RoundSharesProbe) {
+            return;
+        }
+        self.core.forget_probe();
+        if !driver.has(PlantedBug::RunningReadJoined) {
+            self.core.took_more_writes();
+        }
     }
 }
 
-impl PreReadCalls {
-    fn ask(&mut self, pending: &PendingWrite, replica: ReplicaIndex, question: Question) {
-        let peer = pending.set.peer(replica);
-        self.usual = self.usual.max(peer.latency.hedge_after()).min(FAIL_OVER_AFTER);
-        self.calls.ask(peer, (pending.pre_read.number, replica), question);
+fn plan(
+    driver: &WriteDriver,
+    leader: &PendingWrite,
+    is_on_arrival: bool,
+    is_vnode_whole: bool,
+) -> PreReadPlan {
+    let needs_read = leader.needs_read();
+    let quorums = needs_read.then(|| driver.coordinator.read_quorums(&leader.set, leader.level));
+    let turn = if leader.belongs_to_first_replica() && !is_on_arrival {
+        TurnSource::Minter
+    } else if leader.needs_turn() {
+        TurnSource::FirstReplica
+    } else {
+        TurnSource::Nowhere
+    };
+    PreReadPlan {
+        quorums: quorums.unwrap_or_default(),
+        minter: leader.set.local.expect("only a replica mints"),
+        counts_own_record: needs_read && is_vnode_whole && !leader.past.distrusts_own_record,
+        turn,
     }
 }
 
-impl PreRead {
-    pub(super) fn add(&mut self, heads: Summary) {
-        match &mut self.read {
-            Some(read) => read.merge_in(&heads),
-            None => self.read = Some(heads),
+fn parse(answer: Answered) -> PreReadAnswer {
+    match answer {
+        Ok(CallAnswer::Key(KeyAnswer::Heads(heads))) => PreReadAnswer::Heads(summary_of(heads)),
+        Ok(CallAnswer::Key(KeyAnswer::Turn(Some(heads)))) => {
+            PreReadAnswer::TurnGiven(heads.ok().and_then(summary_of))
         }
+        Ok(CallAnswer::Key(KeyAnswer::Turn(None))) => PreReadAnswer::TurnTaken,
+        Err(PeerFailure::Refused(Refusal::Later)) => PreReadAnswer::TurnRefused,
+        Err(PeerFailure::Refused(Refusal::DiskFull)) => PreReadAnswer::DiskFull,
+        Ok(_) | Err(_) => PreReadAnswer::Failed,
     }
 }
 
-impl PendingWrite {
-    /// Whether the write has no context, or depends on the stored state.
-    pub(super) fn needs_read(&self) -> bool {
-        let write = &self.write;
-        self.is_document
-            || self.has_demand()
-            || write.mutation.seen == Seen::OwnRead
-            || write.is_conditional()
-            || write.intent.is_some()
-            || write.lifespan == Lifespan::Kept
-    }
-
-    /// Whether the level of this single write needs the heads of a replica that is slow to send them.
-    pub(super) fn has_slow_read(&self) -> bool {
-        let slow = self.set.indices().filter(|it| reads_slowly(&self.set, *it)).count() as u8;
-        slow > 0
-            && self.set.n() - slow < self.required()
-            && self.needs_read()
-            && !self.origin.is_of_batch
-    }
-
-    fn refuse_as_excess(&mut self) {
-        self.turn = WriteTurn::None;
-        self.exit = Some(self.unminted_timeout().into());
-    }
-
-    fn begin_pre_read(&mut self, number: usize, is_whole: bool) {
-        self.pre_read.number = number;
-        if self.own_record != OwnRecord::Distrusted {
-            let counts = is_whole && self.needs_read();
-            self.own_record = if counts { OwnRecord::Counted } else { OwnRecord::NotCounted };
-        }
-        self.pre_read.heard = self.pre_read.heard.and(self.own_place());
-    }
-
-    /// This replica, if it counts towards the level of the read.
-    pub(super) fn own_place(&self) -> Places {
-        let mut places = Places::default();
-        if let (Some(own), OwnRecord::Counted) = (self.set.local, self.own_record) {
-            places.insert(own);
-        }
-        places
-    }
-
-    /// The replicas that responded to the read before the write.
-    pub(super) fn reached(&self) -> Reached {
-        if let Some(reached) = &self.pre_read.reached {
-            return (**reached).clone();
-        }
-        let (mut reports, mut heard) = (Reports::new(&self.set), self.pre_read.heard);
-        self.set.local.into_iter().for_each(|own| heard.insert(own));
-        self.set
-            .indices()
-            .filter(|it| heard.has(*it))
-            .for_each(|it| reports.set(it, ReplicaOutcome::Ok));
-        reports.reached(
-            &self.set,
-            heard.among(Places::first(self.set.n())).count(),
-            self.required(),
-        )
-    }
+fn shares_read(driver: &WriteDriver) -> bool {
+    driver.is_gathered && driver.has(PlantedBug::BundleSharesRead)
 }
 
-/// Whether another current replica has a sickness that delays its reads.
-fn reads_slowly(set: &ReplicaSet, replica: ReplicaIndex) -> bool {
-    set.peer(replica).health.slow().is_some_and(|slow| slow != Resource::DiskWrites)
-        && replica.0 < set.n()
-        && set.is_up(replica)
-        && !set.is_here(replica)
+/// Whether a read has met the write's level, and has found the versions that its session has seen.
+fn is_enough(driver: &WriteDriver, leader: &PendingWrite, core: &PreRead) -> bool {
+    let covers = |dots| core.heads().merged.as_ref().is_some_and(|read| read.covers(&dots));
+    let is_covered = || driver.demand_of(leader).is_none_or(|demand| covers(demand.dots));
+    (core.has_met_level() && is_covered()) || shares_read(driver)
+}
+
+/// Completes a read with the read driver, which knows fallbacks and sessions, and says why a read fails. A write with a
+/// demand reads all heads again, because that driver itself must see the records to check the demand.
+async fn read_alone(
+    driver: &WriteDriver,
+    leader: &PendingWrite,
+    core: PreRead,
+) -> Result<FinishedRead, ExitReason> {
+    let coordinator = &driver.coordinator;
+    let demand = driver.demand_of(leader);
+    let supplied = if demand.is_some() { Places::default() } else { core.heard() };
+    let set = leader.counted_set(&driver.layout);
+    let quorums = coordinator.read_quorums(&leader.set, leader.level);
+    let terms = driver.read_terms(leader);
+    let found = async {
+        let plan =
+            coordinator.plan_read(set, quorums, RepairMode::Off, supplied)?.demanding(demand);
+        coordinator.read_one(&terms, leader.path(), plan, &mut Growing::default()).await
+    };
+    let Found::<Summary> { finished, reached, .. } =
+        found.await.map_err(OperationError::of_a_write)?;
+    let mut read = FinishedRead::from(core);
+    read.counts_own_record &= !leader.has_demand();
+    read.heads.merge(finished.merged);
+    read.reached = Some(Box::new(reached));
+    Ok(read)
+}
+
+/// The reason to leave, if the read shows that the write's `Idempotency-Key` was already used.
+fn known_write(
+    driver: &WriteDriver,
+    pending: &PendingWrite,
+    read: &FinishedRead,
+) -> Option<ExitReason> {
+    let heads = read.heads.merged.as_ref()?;
+    refuse_known(heads, &pending.write, || driver.runtime().shared_ms()).err()
+}
+
+/// Lets the followers share their leader's read. Late and repeated writes leave the round.
+fn share_read(driver: &WriteDriver, shared: ReadRound, exits: &mut Vec<Exit>) -> Option<ReadRound> {
+    let ReadRound { round, hold, read } = shared;
+    let reason_of = |pending: &PendingWrite| match known_write(driver, pending, &read)? {
+        done @ ExitReason::Done(_) => Some(done),
+        _ => Some(ExitReason::LeftRound),
+    };
+    let Some(round) = round.end_wait(driver, exits, reason_of) else {
+        hold.release(driver, &exits[0].pending);
+        return None;
+    };
+    Some(ReadRound { round, hold, read })
 }

@@ -13,17 +13,11 @@ use tokio::time::{Instant, timeout_at};
 
 use starling_types::KeyPath;
 
-/// Writes that can share a round.
-pub(super) trait Round: Sized {
-    type Write;
+/// A round that can take the writes of another one.
+pub(super) trait Joinable {
+    fn takes(&self, other: &Self) -> bool;
 
-    /// A round that this write leads.
-    fn led_by(write: Self::Write) -> Self;
-
-    /// Whether a write can join.
-    fn takes(&self, write: &Self::Write) -> bool;
-
-    fn add(&mut self, write: Self::Write);
+    fn join(&mut self, other: Self);
 }
 
 /// The queues of all keys with a write under way.
@@ -91,23 +85,23 @@ impl<R> KeyQueues<R> {
         }
     }
 
-    /// Queues a write. Returns a ticket if it leads a round, and `None` if it has joined one.
-    pub(super) fn enter(&self, path: KeyPath, write: R::Write) -> Option<Ticket<R>>
+    /// Queues a round. Returns its ticket, or `None` if it has joined a waiting round.
+    pub(super) fn enter(&self, path: KeyPath, round: R) -> Option<Ticket<R>>
     where
-        R: Round,
+        R: Joinable,
     {
         let mut queues = self.queues.lock();
         queues.rounds += 1;
         let number = queues.rounds;
         let free = KeyQueue { running: number, waiting: Vec::new() };
         let queue = queues.by_key.entry(path.clone()).or_insert(free);
-        if let Some(open) = queue.waiting.iter_mut().find(|it| it.round.takes(&write)) {
-            open.round.add(write);
+        if let Some(open) = queue.waiting.iter_mut().find(|it| it.round.takes(&round)) {
+            open.round.join(round);
             return None;
         }
         let (wake, woken) = oneshot::channel();
         let wake = (queue.running != number).then_some(wake);
-        queue.waiting.push(Waiting { number, round: R::led_by(write), wake });
+        queue.waiting.push(Waiting { number, round, wake });
         drop(queues);
         Some(Ticket { queues: Some(Arc::clone(&self.queues)), path, number, woken: Some(woken) })
     }
@@ -192,26 +186,20 @@ mod tests {
     /// A test round: even numbers share one round, and odd numbers another.
     struct Numbers(Vec<u32>);
 
-    impl Round for Numbers {
-        type Write = u32;
-
-        fn led_by(write: u32) -> Self {
-            Self(vec![write])
+    impl Joinable for Numbers {
+        fn takes(&self, other: &Self) -> bool {
+            self.0[0] % 2 == other.0[0] % 2
         }
 
-        fn takes(&self, write: &u32) -> bool {
-            self.0[0] % 2 == write % 2
-        }
-
-        fn add(&mut self, write: u32) {
-            self.0.push(write);
+        fn join(&mut self, other: Self) {
+            self.0.extend(other.0);
         }
     }
 
     fn enter(queues: &KeyQueues<Numbers>, write: u32) -> Option<Ticket<Numbers>> {
         let bucket = Bucket::new("b").expect("a valid name");
         let path = KeyPath { bucket, key: Key::new(b"k".to_vec()).expect("a valid key") };
-        queues.enter(path, write)
+        queues.enter(path, Numbers(vec![write]))
     }
 
     fn is_woken(ticket: &mut Ticket<Numbers>) -> bool {
@@ -246,7 +234,7 @@ mod tests {
         let mut even = enter(&queues, 2).unwrap();
         let mut odd = enter(&queues, 3).unwrap();
         assert!(enter(&queues, 5).is_none());
-        assert_eq!(first.take_waiting(|it| it.takes(&1)).unwrap().0, [3, 5]);
+        assert_eq!(first.take_waiting(|it| it.0[0] == 3).unwrap().0, [3, 5]);
         assert!(is_woken(&mut odd) && odd.close().is_none());
         drop(odd);
         assert!(!is_woken(&mut even));

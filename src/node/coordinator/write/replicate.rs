@@ -1,4 +1,4 @@
-//! Sends minted writes to their replicas, while this node makes its own copies durable.
+//! The last step: sends minted writes to their replicas, while this node makes its own copies durable.
 //!
 //! Each client gets its response as soon as the level is reached or has become unreachable. Only acknowledgements from
 //! one epoch count. If the epoch changes first, the same records are resent in the new epoch; they are never minted
@@ -10,50 +10,107 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
-use crate::coordinator::write::bundle::{
-    PendingWrite, WriteBundle, WriteOutcome, WriteTurn, begun,
-};
-use crate::coordinator::write::increment::counters_of;
-use crate::coordinator::write::mint::NewVersion;
+use super::bundle::{Step, WriteBundle, WriteDriver};
+use super::document::DocumentOutcome;
+use super::pending::PendingWrite;
+use super::response::SendsEnd;
+use super::round::{HeldTurn, KeyHold};
 use crate::coordinator::{Reports, required_of};
 use crate::layout::{Peer, Place};
+use crate::memory::Share;
 use crate::peers::calls::PeerFailure;
-use crate::reach::CallAnswer;
-use crate::reach::{Answered, Calls, Question, RecordSource};
+use crate::reach::{Answered, CallAnswer, Calls, Question, RecordSource};
 use crate::replica::edit::Committing;
 use crate::runtime::Phase;
 use crate::runtime::generations::MintGuard;
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::KeyAnswer;
-use starling_peer::messages::{Carried, Refusal, Request};
-use starling_protocol::causality::{
-    Context, ContextToken, Liveness, Summary, token_cover_after_write,
-};
-use starling_protocol::operation::{
-    Acks, EtagSet, OperationError, ReplicaOutcome, Seen, WriteAnswer,
-};
+use starling_peer::messages::{Carried, KeyAnswer, Refusal, Request};
+use starling_protocol::causality::{Dot, Record, Summary};
+use starling_protocol::operation::{Acks, Reached, ReplicaOutcome};
 use starling_protocol::quorum::{Places, Put, PutProgress, ReplicaIndex};
-use starling_types::{KeyPath, NodeId, PurgeNumber};
+use starling_types::{KeyPath, NodeId, PurgeNumber, VnodeId};
+
+/// A minted write, whose batch is on its way to the disk.
+pub(super) struct NewVersion {
+    pub pending: Box<PendingWrite>,
+    pub dot: Dot,
+    /// The vnode that has minted it.
+    pub vnode: VnodeId,
+    /// The record with the new version.
+    pub record: Box<Record>,
+    /// `record` in its stored form.
+    pub stored: Carried,
+    /// The replaced versions, found locally or by the read before the write.
+    pub replaced: Vec<Dot>,
+    /// The replicas that were down at the mint. Their hints are stored in the same batch as the write.
+    pub hinted: Vec<NodeId>,
+    /// The memory reserved for the record, if it is large.
+    pub share: Option<Share>,
+    /// Set in a document bucket.
+    pub document: Option<DocumentOutcome>,
+}
+
+/// The minted writes of a round. Only the last record is sent, because it includes the earlier writes.
+pub(super) struct MintedRound {
+    pub last: NewVersion,
+    /// The earlier writes whose clients still wait.
+    pub earlier: Vec<NewVersion>,
+    pub hold: KeyHold,
+    /// The heads that the read before the round has found.
+    pub read: Option<Summary>,
+}
+
+impl Step for MintedRound {
+    fn pending(&self) -> &PendingWrite {
+        &self.last.pending
+    }
+}
+
+impl MintedRound {
+    pub(super) fn writes(&self) -> impl Iterator<Item = &PendingWrite> {
+        self.earlier.iter().chain([&self.last]).map(|version| &*version.pending)
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.last.pending.client.is_waiting() || !self.earlier.is_empty()
+    }
+
+    /// Responds to the clients of the writes that `is_meant` selects.
+    fn answer(
+        &mut self,
+        driver: &WriteDriver,
+        end: &SendsEnd,
+        is_meant: impl Fn(&PendingWrite) -> bool,
+    ) {
+        let earlier: Vec<_> = self.earlier.extract_if(.., |it| is_meant(&it.pending)).collect();
+        for mut version in earlier {
+            let outcome = self.outcome(driver, &version, end);
+            version.pending.client.answer(outcome);
+        }
+        if is_meant(&self.last.pending) {
+            let outcome = self.outcome(driver, &self.last, end);
+            self.last.pending.client.answer(outcome);
+        }
+    }
+}
 
 /// The sends of a bundle in one epoch.
 struct Sends<'a> {
-    bundle: &'a mut WriteBundle,
-    /// One entry for each write of the bundle, like `copies`.
-    versions: &'a mut [NewVersion],
-    /// The earlier writes of a round. The last write's record includes them, so they share its outcome.
-    earlier: &'a mut Vec<(PendingWrite, NewVersion)>,
+    driver: &'a WriteDriver,
+    rounds: &'a mut [MintedRound],
+    /// One entry for each round.
     copies: Vec<Copies>,
     calls: Calls<SendCall>,
     /// False when resending in a later epoch. On the first attempt, the mint's commit stores the local copy, so this
     /// node sends nothing to itself.
     is_first: bool,
-    /// For how many of the bundle's writes a client waits.
+    /// For how many of the rounds a client waits.
     unanswered: usize,
-    /// A write has failed, and the cluster has moved to another epoch.
+    /// A round has failed, and the cluster has moved to another epoch.
     is_overtaken: bool,
 }
 
-/// Where one write is stored so far.
+/// Where one round is stored so far.
 struct Copies {
     put: Put,
     /// The number of acknowledgements required from the current replica set.
@@ -63,22 +120,13 @@ struct Copies {
     fallbacks: VecDeque<Arc<Peer>>,
 }
 
-/// Identifies the write and the replica that a response belongs to.
+/// Identifies the round and the replica that a response belongs to.
 #[derive(Clone, Copy)]
 struct SendCall {
-    write: usize,
+    round: usize,
     replica: ReplicaIndex,
     /// This call follows a failed send: it is a resend after a concurrent purge, or it goes to a fallback instead.
     is_second: bool,
-}
-
-/// How the sends of a write have ended.
-#[derive(Clone, Copy)]
-struct WriteEnd {
-    write: usize,
-    is_reached: bool,
-    /// The deadline has passed.
-    is_late: bool,
 }
 
 /// This node's copy of all writes of a bundle.
@@ -90,24 +138,13 @@ struct OwnCopy {
     unfinished: Option<MintGuard>,
 }
 
-impl WriteBundle {
+impl WriteBundle<MintedRound> {
     /// Returns when every send has ended, and hints are stored for the replicas that missed a write. If the node stops,
     /// waits only until the clients have their responses and the local copy is stored.
-    pub(super) async fn replicate(
-        &mut self,
-        mut versions: Vec<NewVersion>,
-        committing: Committing,
-        unfinished: MintGuard,
-    ) {
-        debug_assert_eq!(versions.len(), self.writes.len(), "each write has one version");
-        if versions.is_empty() {
+    pub(super) async fn replicate(mut self, committing: Committing, unfinished: MintGuard) {
+        if self.writes.is_empty() {
             return;
         }
-        if self.is_round {
-            self.use_latest_deadline();
-        }
-        let count = if self.is_round { versions.len() - 1 } else { 0 };
-        let mut earlier = self.writes.drain(..count).zip(versions.drain(..count)).collect();
         let mut own = OwnCopy {
             committing: Some(committing),
             is_stored: false,
@@ -115,133 +152,116 @@ impl WriteBundle {
         };
         let mut is_first = true;
         let copies = loop {
-            let mut sends = Sends::begin(self, &mut versions, &mut earlier, is_first);
+            let mut sends = Sends::begin(&self.driver, &mut self.writes, is_first);
             sends.run(&mut own).await;
             if !sends.is_overtaken {
                 break sends.copies;
             }
             // Sends under way go on, but their results no longer count.
             drop(sends);
-            let layout =
-                self.coordinator.layout.get().expect("a node that has moved on has a layout");
-            self.move_to(layout);
+            let layout = self.driver.coordinator.layout.get();
+            let writes = self.writes.iter_mut().map(|round| &mut *round.last.pending);
+            self.driver.move_to(layout.expect("a node that has moved on has a layout"), writes);
             is_first = false;
         };
         own.unfinished = None;
-        let writes = self.writes.iter().zip(&versions).zip(&copies);
-        let untaken = writes.filter_map(|((pending, version), copies)| {
-            let set = &pending.set;
-            let lacks =
-                |replica: &ReplicaIndex| !copies.put.has(*replica) && !set.is_here(*replica);
-            let targets: Vec<NodeId> =
-                set.indices().filter(lacks).map(|replica| set.peer(replica).id.clone()).collect();
-            (!targets.is_empty()).then_some((pending.path(), version, targets))
-        });
-        let untaken: Vec<_> = untaken.collect();
-        if !untaken.is_empty() {
-            let keep =
-                |(path, version, targets)| self.keep_hints(path, version, targets, own.is_stored);
-            Box::pin(join_all(untaken.into_iter().map(keep))).await;
+        let mut hinting = Vec::new();
+        for (MintedRound { last, .. }, copies) in self.writes.iter().zip(&copies) {
+            let set = &last.pending.set;
+            let missed = set.indices().filter(|it| !copies.put.has(*it) && !set.is_here(*it));
+            let targets: Vec<NodeId> = missed.map(|replica| set.peer(replica).id.clone()).collect();
+            if !targets.is_empty() {
+                hinting.push(keep_hints(&self.driver, last, targets, own.is_stored));
+            }
         }
-    }
-
-    /// Stores hints for `targets`: the replicas that missed a write, and for which no fallback keeps it.
-    async fn keep_hints(
-        &self,
-        path: &KeyPath,
-        version: &NewVersion,
-        targets: Vec<NodeId>,
-        is_stored_here: bool,
-    ) {
-        let mut late = targets.clone();
-        late.retain(|target| !version.hinted.contains(target));
-        let place = || Place::new(version.vnode, path.clone());
-        let is_kept =
-            late.is_empty() || self.coordinator.hint_store.keep_for(&place(), &late).await;
-        if is_kept && is_stored_here {
-            self.coordinator.replica.hints.note_untaken(&targets, path, version.dot);
+        if !hinting.is_empty() {
+            Box::pin(join_all(hinting)).await;
         }
     }
 }
 
+/// Stores hints for `targets`: the replicas that missed a write, and for which no fallback keeps it.
+async fn keep_hints(
+    driver: &WriteDriver,
+    version: &NewVersion,
+    targets: Vec<NodeId>,
+    is_stored_here: bool,
+) {
+    let path = version.pending.path();
+    let mut late = targets.clone();
+    late.retain(|target| !version.hinted.contains(target));
+    let place = || Place::new(version.vnode, path.clone());
+    let is_kept = late.is_empty() || driver.coordinator.hint_store.keep_for(&place(), &late).await;
+    if is_kept && is_stored_here {
+        driver.coordinator.replica.hints.note_untaken(&targets, path, version.dot);
+    }
+}
+
 impl<'a> Sends<'a> {
-    fn begin(
-        bundle: &'a mut WriteBundle,
-        versions: &'a mut [NewVersion],
-        earlier: &'a mut Vec<(PendingWrite, NewVersion)>,
-        is_first: bool,
-    ) -> Self {
-        let count = versions.len();
-        let calls = Calls::new(&bundle.coordinator.peers, bundle.terms.clone(), count);
-        let copies = Vec::with_capacity(count);
+    fn begin(driver: &'a WriteDriver, rounds: &'a mut [MintedRound], is_first: bool) -> Self {
         let mut sends = Self {
-            bundle,
-            versions,
-            earlier,
-            copies,
-            calls,
+            driver,
+            copies: Vec::with_capacity(rounds.len()),
+            calls: driver.calls(rounds.len()),
             is_first,
-            unanswered: 0,
+            unanswered: rounds.iter().filter(|round| round.is_awaited()).count(),
             is_overtaken: false,
+            rounds,
         };
-        for write in 0..count {
-            sends.unanswered += usize::from(sends.is_awaited(write));
-            sends.send(write);
+        for round in 0..sends.rounds.len() {
+            sends.send(round);
         }
         sends
     }
 
-    /// Whether a client waits for the outcome of this write's sends.
-    fn is_awaited(&self, write: usize) -> bool {
-        self.bundle.writes[write].client.is_some() || !self.earlier.is_empty()
-    }
-
-    /// Sends a write to all replicas that are up, and to fallbacks for the others.
-    fn send(&mut self, write: usize) {
-        let (pending, version) = (&self.bundle.writes[write], &mut self.versions[write]);
+    /// Sends a round's record to all replicas that are up, and to fallbacks for the others.
+    fn send(&mut self, round: usize) {
+        let driver = self.driver;
+        let NewVersion { pending, vnode, stored, .. } = &mut self.rounds[round].last;
         let set = &pending.set;
-        if set.vnode != version.vnode {
+        if set.vnode != *vnode {
             // Purge numbers are per vnode. The replicas of the new vnode will report their own.
-            version.stored.purge = PurgeNumber::default();
+            stored.purge = PurgeNumber::default();
         }
         let mut fallbacks = VecDeque::new();
         if pending.is_sloppy {
-            fallbacks.extend(self.bundle.layout.fallbacks(set));
+            fallbacks.extend(driver.layout.fallbacks(set));
         }
-        let (mut reports, mut hopeless) = (Reports::new(set), Places::default());
+        let mut reports = Reports::new(set);
+        let mut hopeless = Places::default();
         for replica in set.indices() {
-            let call = SendCall { write, replica, is_second: false };
+            let call = SendCall { round, replica, is_second: false };
             if set.is_up(replica) {
                 reports.set(replica, ReplicaOutcome::Timeout);
                 if !(self.is_first && set.local == Some(replica)) {
-                    let (path, record) = (pending.path().clone(), version.stored.clone());
-                    let merge = self
-                        .bundle
-                        .question(pending, Question::merge((set, replica), path, record));
-                    self.calls.ask_replica((set, replica), call, merge);
+                    let merge =
+                        Question::merge((set, replica), pending.path().clone(), stored.clone());
+                    self.calls.ask_replica((set, replica), call, driver.question(pending, merge));
                 }
             } else if let Some(fallback) = fallbacks.pop_front() {
-                let hint = hint_for(pending, replica, &version.stored);
-                self.calls.ask(&fallback, call, self.bundle.question(pending, hint));
+                let hint = hint_for(pending, replica, stored);
+                self.calls.ask(&fallback, call, driver.question(pending, hint));
             } else {
                 hopeless.insert(replica);
             }
         }
         let mut quorums = set.write_quorums(pending.level);
         let required = required_of(&quorums);
-        let instruments = &self.bundle.coordinator.runtime.instruments;
-        if instruments.has(PlantedBug::EarlyAcknowledgement) && required > 1 {
-            quorums.iter_mut().for_each(|quorum| quorum.required -= 1);
+        if driver.has(PlantedBug::EarlyAcknowledgement) && required > 1 {
+            for quorum in &mut quorums {
+                quorum.required -= 1;
+            }
         }
         let put = Put::start(quorums, set.places(), |replica| hopeless.has(replica));
         self.copies.push(Copies { put, required, reports, fallbacks });
     }
 
     async fn run(&mut self, own: &mut OwnCopy) {
-        let (phase, deadline) =
-            (self.bundle.coordinator.runtime.phase(), self.bundle.terms.deadline);
+        let phase = self.driver.runtime().phase();
+        let deadline = self.driver.terms.deadline;
         while (own.committing.is_some() || !self.calls.is_empty()) && !self.is_overtaken {
-            let (is_committing, is_calling) = (own.committing.is_some(), !self.calls.is_empty());
+            let is_committing = own.committing.is_some();
+            let is_calling = !self.calls.is_empty();
             if self.unanswered == 0 {
                 own.unfinished = None;
             }
@@ -251,12 +271,13 @@ impl<'a> Sends<'a> {
                 committed = async { own.committing.as_mut().expect("it is under way").await },
                     if is_committing =>
                 {
-                    (own.committing, own.is_stored) = (None, committed.is_ok());
+                    own.committing = None;
+                    own.is_stored = committed.is_ok();
                     self.take_own_copy(own.is_stored);
                 }
                 Some((call, answer)) = self.calls.next(), if is_calling => self.take(call, answer),
                 () = async { Box::pin(sleep_until(early.unwrap_or(deadline))).await },
-                    if early.is_some() => self.time_out_in_round(),
+                    if early.is_some() => self.time_out_in_round(early),
                 // Calls end at the deadline by themselves. The local disk does not.
                 () = async { Box::pin(sleep_until(deadline)).await },
                     if self.unanswered > 0 && !is_calling => self.give_up(),
@@ -267,58 +288,45 @@ impl<'a> Sends<'a> {
         self.give_up();
     }
 
-    /// The next deadline of a waiting client that comes before the deadline of its round.
+    /// The next deadline of a waiting client that comes before the deadline of its shared round.
     fn next_deadline_in_round(&self) -> Option<Instant> {
-        if !self.bundle.is_round {
-            return None;
-        }
-        let all = self.earlier.iter().map(|(pending, _)| pending).chain(&self.bundle.writes);
-        let waiting = all.filter(|pending| pending.client.is_some());
-        let next = waiting.map(|pending| pending.write.terms.deadline).min();
-        next.filter(|next| *next < self.bundle.terms.deadline)
+        let shared = self.rounds.first().filter(|round| !round.earlier.is_empty())?;
+        let waiting = shared.writes().filter(|pending| pending.client.is_waiting());
+        let next = waiting.map(PendingWrite::deadline).min();
+        next.filter(|next| *next < self.driver.terms.deadline)
     }
 
-    /// Fails the writes that have the next deadline. The sends go on for the others.
-    fn time_out_in_round(&mut self) {
-        let next = self.next_deadline_in_round();
-        let is_late = |pending: &PendingWrite| Some(pending.write.terms.deadline) == next;
-        let end = WriteEnd { write: 0, is_reached: false, is_late: true };
-        let late: Vec<_> = self.earlier.extract_if(.., |(pending, _)| is_late(pending)).collect();
-        for (mut pending, version) in late {
-            let outcome = self.outcome(&pending, &version, end);
-            pending.answer(outcome);
-        }
-        if is_late(&self.bundle.writes[0]) {
-            let outcome = self.outcome(&self.bundle.writes[0], &self.versions[0], end);
-            self.bundle.writes[0].answer(outcome);
-        }
-        debug_assert!(self.is_awaited(0), "one client has the deadline of the round");
+    /// Fails the writes with this deadline. The sends go on for the others.
+    fn time_out_in_round(&mut self, deadline: Option<Instant>) {
+        let end = SendsEnd::Late(self.reached(0));
+        self.rounds[0].answer(self.driver, &end, |pending| Some(pending.deadline()) == deadline);
+        debug_assert!(self.rounds[0].is_awaited(), "one client has the deadline of the round");
     }
 
+    /// Ends this node's turns and the places in its queues, and counts its copies.
     fn take_own_copy(&mut self, is_stored: bool) {
-        let WriteBundle { coordinator, writes, .. } = &mut *self.bundle;
-        coordinator.replica.turns.end_own(writes.iter_mut().filter_map(|pending| {
-            let WriteTurn::Own(turn) = std::mem::take(&mut pending.turn) else { return None };
+        let coordinator = &self.driver.coordinator;
+        coordinator.replica.turns.end_own(self.rounds.iter_mut().filter_map(|round| {
+            let HeldTurn::Own(turn) = std::mem::take(&mut round.hold.turn) else { return None };
             Some(turn)
         }));
-        coordinator.queues.leave(writes.iter_mut().filter_map(|pending| pending.ticket.take()));
-        for write in 0..self.copies.len() {
-            let pending = &self.bundle.writes[write];
-            if let Some(own) = pending.set.local.filter(|_| self.is_first) {
+        coordinator.queues.leave(self.rounds.iter_mut().filter_map(|it| it.hold.ticket.take()));
+        for round in 0..self.rounds.len() {
+            if let Some(own) = self.rounds[round].pending().set.local.filter(|_| self.is_first) {
                 let failure = PeerFailure::Refused(Refusal::StoreFailed);
-                self.count(write, own, if is_stored { Ok(()) } else { Err(failure) });
+                self.count(round, own, if is_stored { Ok(()) } else { Err(failure) });
             }
         }
     }
 
     fn take(&mut self, call: SendCall, answer: Answered) {
-        let SendCall { write, replica, is_second } = call;
+        let SendCall { round, replica, is_second } = call;
         let failure = match answer {
-            Ok(CallAnswer::Key(KeyAnswer::Merged)) => return self.count(write, replica, Ok(())),
+            Ok(CallAnswer::Key(KeyAnswer::Merged)) => return self.count(round, replica, Ok(())),
             Ok(_) => PeerFailure::WrongAnswer,
             Err(failure) => failure,
         };
-        let pending = &self.bundle.writes[write];
+        let NewVersion { pending, stored, .. } = &self.rounds[round].last;
         let second = SendCall { is_second: true, ..call };
         if matches!(failure, PeerFailure::Refused(Refusal::StalePurge(_)))
             && !is_second
@@ -327,39 +335,40 @@ impl<'a> Sends<'a> {
         {
             return self.send_after_purge(second, source, failure);
         }
-        match self.copies[write].fallbacks.pop_front() {
+        match self.copies[round].fallbacks.pop_front() {
             Some(fallback) => {
-                let hint = hint_for(pending, replica, &self.versions[write].stored);
-                self.calls.ask(&fallback, second, self.bundle.question(pending, hint));
+                let hint = hint_for(pending, replica, stored);
+                self.calls.ask(&fallback, second, self.driver.question(pending, hint));
             }
-            None => self.count(write, replica, Err(failure)),
+            None => self.count(round, replica, Err(failure)),
         }
     }
 
     /// Where to get the record for a resend, after a replica rejected it because of a newer purge. `None` if this node
     /// no longer has a copy to reread.
     fn source_after_purge(&self, call: SendCall) -> Option<RecordSource> {
-        let set = &self.bundle.writes[call.write].set;
+        let version = &self.rounds[call.round].last;
+        let set = &version.pending.set;
         // In two cases the write can't have been purged, so the same record is resent. First, the target is local: the
         // purge then began after the mint, and did not include the write. Second, the key has moved to another vnode
         // and former holders still have the partition's data: no purge runs in that time.
-        let has_moved = set.vnode != self.versions[call.write].vnode;
+        let has_moved = set.vnode != version.vnode;
         if set.is_here(call.replica)
-            || (has_moved && self.bundle.layout.state.has_former(set.vnode.partition))
+            || (has_moved && self.driver.layout.state.has_former(set.vnode.partition))
         {
             return Some(RecordSource::Unpurged);
         }
-        set.indices()
-            .any(|replica| set.is_here(replica))
-            .then_some(RecordSource::Replica(set.vnode))
+        let has_copy = set.indices().any(|replica| set.is_here(replica));
+        has_copy.then_some(RecordSource::Replica(set.vnode))
     }
 
     fn send_after_purge(&mut self, call: SendCall, source: RecordSource, refusal: PeerFailure) {
-        let (pending, version) = (&self.bundle.writes[call.write], &self.versions[call.write]);
-        let (peer, vnode) =
-            (Arc::clone(pending.set.peer(call.replica)), pending.set.vnode_at(call.replica));
-        let (records, dot) = (vec![(pending.path().clone(), version.stored.clone())], version.dot);
-        let (reach, terms) = (self.bundle.coordinator.reach.clone(), self.bundle.terms.clone());
+        let NewVersion { ref pending, ref stored, dot, .. } = self.rounds[call.round].last;
+        let peer = Arc::clone(pending.set.peer(call.replica));
+        let vnode = pending.set.vnode_at(call.replica);
+        let records = vec![(pending.path().clone(), stored.clone())];
+        let reach = self.driver.coordinator.reach.clone();
+        let terms = self.driver.terms.clone();
         self.calls.run(call, async move {
             let taken =
                 reach.give(&terms.at, (&peer, vnode), source, records, terms.deadline).await?;
@@ -375,124 +384,67 @@ impl<'a> Sends<'a> {
         });
     }
 
-    /// Records the result of a send, and responds to the client once the outcome is decided.
-    fn count(&mut self, write: usize, replica: ReplicaIndex, sent: Result<(), PeerFailure>) {
-        let Copies { put, reports, .. } = &mut self.copies[write];
-        reports
-            .set(replica, sent.as_ref().map_or_else(PeerFailure::outcome, |()| ReplicaOutcome::Ok));
-        match if sent.is_ok() { put.acknowledged(replica) } else { put.failed(replica) } {
+    /// Records the result of a send, and responds to the clients once the outcome is decided.
+    fn count(&mut self, round: usize, replica: ReplicaIndex, sent: Result<(), PeerFailure>) {
+        let Copies { put, reports, .. } = &mut self.copies[round];
+        let (progress, outcome) = match sent {
+            Ok(()) => (put.acknowledged(replica), ReplicaOutcome::Ok),
+            Err(failure) => (put.failed(replica), failure.outcome()),
+        };
+        reports.set(replica, outcome);
+        match progress {
             PutProgress::Waiting => {}
             PutProgress::Reached
-                if self.bundle.is_gathered
-                    && self
-                        .bundle
-                        .coordinator
-                        .runtime
-                        .instruments
-                        .has(PlantedBug::BundleSharesAcknowledgement) =>
+                if self.driver.is_gathered
+                    && self.driver.has(PlantedBug::BundleSharesAcknowledgement) =>
             {
-                (0..self.copies.len()).for_each(|write| self.answer(write, true));
+                self.answer_all(true);
             }
-            progress => self.answer(write, progress == PutProgress::Reached),
+            progress => self.answer(round, progress == PutProgress::Reached),
         }
     }
 
-    /// Fails the writes whose clients still wait.
+    /// Fails the rounds whose clients still wait.
     fn give_up(&mut self) {
         if self.unanswered > 0 {
-            (0..self.copies.len()).for_each(|write| self.answer(write, false));
+            self.answer_all(false);
         }
     }
 
-    fn answer(&mut self, write: usize, is_reached: bool) {
-        if !self.is_awaited(write) {
+    fn answer_all(&mut self, is_reached: bool) {
+        for round in 0..self.rounds.len() {
+            self.answer(round, is_reached);
+        }
+    }
+
+    fn answer(&mut self, round: usize, is_reached: bool) {
+        if !self.rounds[round].is_awaited() {
             return;
         }
-        let is_late = !is_reached && Instant::now() >= self.bundle.terms.deadline;
-        if !is_reached && !is_late && self.bundle.coordinator.layout.is_past(&self.bundle.terms.at)
-        {
+        let end = if is_reached {
+            let Copies { put, required, .. } = &self.copies[round];
+            let n = self.rounds[round].pending().set.n();
+            SendsEnd::Reached(Acks { got: put.got(), required: *required, n })
+        } else if Instant::now() >= self.driver.terms.deadline {
+            SendsEnd::Late(self.reached(round))
+        } else if self.driver.is_epoch_past() {
             self.is_overtaken = true;
             return;
-        }
-        let end = WriteEnd { write, is_reached, is_late };
-        for (mut pending, version) in std::mem::take(self.earlier) {
-            let outcome = self.outcome(&pending, &version, end);
-            pending.answer(outcome);
-        }
-        let outcome = self.outcome(&self.bundle.writes[write], &self.versions[write], end);
+        } else {
+            SendsEnd::Failed(self.reached(round))
+        };
         // Release all reserved memory except for the encoded record, which slower replicas still need.
-        let NewVersion { share, stored, .. } = &mut self.versions[write];
-        share.iter_mut().for_each(|share| share.shrink_to(stored.record.len()));
-        self.bundle.writes[write].answer(outcome);
+        let NewVersion { share, stored, .. } = &mut self.rounds[round].last;
+        if let Some(share) = share {
+            share.shrink_to(stored.record.len());
+        }
+        self.rounds[round].answer(self.driver, &end, |_| true);
         self.unanswered -= 1;
     }
 
-    fn outcome(&self, pending: &PendingWrite, version: &NewVersion, end: WriteEnd) -> WriteOutcome {
-        let WriteBundle { coordinator, layout, writes, .. } = &*self.bundle;
-        let WriteEnd { write, is_reached, is_late } = end;
-        let (set, Copies { put, required, reports, .. }) =
-            (&writes[write].set, &self.copies[write]);
-        let session = self.bundle.session_after(pending, &version.record);
-        let context = self.context(pending, version, session.as_deref());
-        if !is_reached {
-            let reached = reports.reached(set, put.got(), *required);
-            // Return a context, so that the client's retry replaces this attempt. Not for documents: there a context
-            // acts as a precondition instead.
-            let (maybe_applied, context) = (true, version.document.is_none().then_some(context));
-            return Err(begun(match is_late {
-                true => OperationError::Timeout { reached, maybe_applied, context },
-                false => OperationError::LevelNotReached { reached, maybe_applied, context },
-            }));
-        }
-        let record = version.record.at(coordinator.runtime.shared_ms());
-        let policy = coordinator.layout.bucket_settings(layout, &pending.path().bucket).resolve;
-        let siblings = record.shown(policy).sibling_count();
-        coordinator.runtime.metrics.siblings_after_write(siblings);
-        let document = version.document.as_ref();
-        let is_current = document.is_none_or(|it| it.is_current);
-        Ok(WriteAnswer {
-            version: version.dot,
-            siblings,
-            set: (siblings == 1 && is_current).then(|| EtagSet(record.etag_set())),
-            context,
-            acks: Acks { got: put.got(), required: *required, n: set.n() },
-            epoch: layout.state.epoch,
-            is_replay: document.is_some_and(|it| it.is_replay),
-            expires_ms: record.expires_ms(policy),
-            revision: None,
-            counters: match document {
-                Some(document) => document.counters.clone(),
-                None => counters_of(&pending.write, &version.record, version.dot),
-            },
-            session,
-            unused_bound: None,
-        })
-    }
-
-    /// The token for the writer. It covers exactly this write and the versions that the writer has seen.
-    fn context(
-        &self,
-        pending: &PendingWrite,
-        version: &NewVersion,
-        session: Option<&str>,
-    ) -> String {
-        let WriteBundle { coordinator, layout, .. } = &*self.bundle;
-        let instruments = &coordinator.runtime.instruments;
-        let nothing = Context::empty();
-        let (seen, replaced) = match &pending.write.mutation.seen {
-            _ if self.bundle.is_round && instruments.has(PlantedBug::RoundSharesContext) => {
-                (self.versions[0].record.context(), &[][..])
-            }
-            _ if instruments.has(PlantedBug::HistoryLeftOutOfToken) => (&nothing, &[][..]),
-            Seen::Token(context) => (context, &version.replaced[..]),
-            Seen::OwnRead | Seen::Nothing => (&nothing, &version.replaced[..]),
-        };
-        let room = instruments.token_room().beside_session(session);
-        let cover = match &version.document {
-            Some(outcome) => version.document_cover(outcome, self.bundle, room),
-            None => token_cover_after_write(&version.record, seen, replaced, version.dot, room),
-        };
-        ContextToken::seal(&cover, pending.path(), coordinator.layout.token_key_of(layout))
+    fn reached(&self, round: usize) -> Reached {
+        let Copies { put, required, reports, .. } = &self.copies[round];
+        reports.reached(&self.rounds[round].pending().set, put.got(), *required)
     }
 }
 
