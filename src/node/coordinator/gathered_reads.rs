@@ -36,7 +36,8 @@ impl Coordinator {
     /// Reads a key together with simultaneous GETs. Returns as soon as this key is read.
     pub(super) fn read_gathered(
         self: &Arc<Self>,
-        (get, scope): (&Get, Scope),
+        get: &Get,
+        scope: Scope,
         terms: CallOptions,
         plan: ReadPlan<'static>,
     ) -> impl Future<Output = (Result<Found<ReadRecord>, OperationError>, Growing)> + use<> {

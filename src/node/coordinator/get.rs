@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use smallvec::SmallVec;
 use tokio::time::{Instant, sleep};
 
 use crate::coordinator::fetched::{Fetched, ReadOutline, ReadRecord};
@@ -25,22 +26,22 @@ use starling_protocol::view::RecordView;
 use starling_telemetry::Scope;
 use starling_types::Level;
 
-/// A GET, and its plan for `max_staleness`.
-struct PlannedGet<'a> {
+type GetOutcome = Result<GetAnswer, OperationError>;
+
+/// A GET that has no final outcome yet.
+struct OpenGet<'a> {
     get: &'a Get,
+    /// The plan for `max_staleness`.
     staleness: StalenessPlan,
+    /// The memory for the values that it reads.
+    share: Growing,
+    /// Its last read was one with the other keys of its request.
+    was_in_batch: bool,
 }
 
-impl PlannedGet<'_> {
+impl OpenGet<'_> {
     const fn is_proven(&self) -> bool {
         matches!(self.staleness, StalenessPlan::Proven { .. })
-    }
-
-    /// Whether a read that has failed in a batch is worth a retry. The replicas may soon catch up with the session, and
-    /// one `max_staleness` read may have halved the timeout of the whole batch.
-    fn may_succeed_alone(&self, error: &OperationError) -> bool {
-        matches!(error, OperationError::SessionAhead(_) | OperationError::Timeout { .. })
-            && Instant::now() < self.get.terms.deadline
     }
 
     /// The options for calls to replicas. A single-replica read under `max_staleness` gets half of the remaining time,
@@ -55,73 +56,118 @@ impl PlannedGet<'_> {
 }
 
 impl Coordinator {
-    /// Reads a key for a client.
-    pub(crate) async fn get(self: &Arc<Self>, get: &Get) -> Result<GetAnswer, OperationError> {
+    /// Reads keys for one client request. The outcomes are in the order of `gets`. All keys are tried together, and those
+    /// that fail are tried again alone.
+    pub(crate) async fn get_all(self: &Arc<Self>, gets: &[Get]) -> Vec<GetOutcome> {
         let _serving = self.runtime.clients.serve_timed();
-        self.get_with(self.plan(get), Growing::default()).await
+        let mut open: SmallVec<OpenGet<'_>, 1> = SmallVec::with_capacity(gets.len());
+        for get in gets {
+            let staleness = self.plan_staleness(get);
+            open.push(OpenGet { get, staleness, share: Growing::default(), was_in_batch: false });
+        }
+        let layout = match self.layout.coordinating() {
+            Ok(layout) => layout,
+            Err(error) => return vec![Err(error); gets.len()],
+        };
+        let mut outcomes = match &mut open[..] {
+            [only] => vec![self.try_alone(&layout, only).await],
+            all => Box::pin(self.try_together(&layout, all)).await,
+        };
+        if outcomes.iter().any(Result::is_err) {
+            let failed = open.into_iter().zip(&mut outcomes).filter(|(_, outcome)| outcome.is_err());
+            let retries = failed.map(|(open, outcome)| Box::pin(self.retry(Arc::clone(&layout), open, outcome)));
+            Box::pin(join_all(retries)).await;
+        }
+        outcomes
     }
 
-    /// Reads keys for one client request. The results are in the order of `gets`.
-    pub(crate) async fn get_all<'a>(
+    /// Reads a failed key again for as long as that may help.
+    async fn retry(
         self: &Arc<Self>,
-        gets: &'a [Get],
-    ) -> Vec<Result<GetAnswer, OperationError>> {
-        let plans: Vec<PlannedGet<'_>> = gets.iter().map(|get| self.plan(get)).collect();
-        let shortest = plans.iter().find(|it| it.is_proven()).or(plans.first());
-        let (terms, layout) = match (self.layout.coordinating(), shortest) {
-            (Ok(layout), Some(shortest)) => (shortest.call_terms(&layout), layout),
-            (Ok(_), None) => return Vec::new(),
-            (Err(error), _) => return vec![Err(error); gets.len()],
+        mut layout: Arc<Layout>,
+        mut open: OpenGet<'_>,
+        outcome: &mut GetOutcome,
+    ) {
+        let deadline = open.get.terms.deadline;
+        let mut session_retries = SessionRetries::default();
+        while let Err(error) = outcome {
+            if open.share.is_lacking() {
+                let until = (Instant::now() + PATIENCE).min(deadline);
+                if !open.share.wait(&self.runtime.memory.clients, until).await {
+                    *outcome = Err(OperationError::Overloaded);
+                    return;
+                }
+            } else if !self.retries_at_once(&layout, &mut open, error) {
+                let OperationError::SessionAhead(_) = error else { return };
+                let Some(pause) = session_retries.next_pause(deadline) else { return };
+                open.share = Growing::default();
+                sleep(pause).await;
+            }
+            layout = match self.layout.coordinating() {
+                Ok(layout) => layout,
+                Err(error) => {
+                    *outcome = Err(error);
+                    return;
+                }
+            };
+            open.was_in_batch = false;
+            *outcome = self.try_alone(&layout, &mut open).await;
+        }
+    }
+
+    /// Whether to retry as a quorum read instead of a single-replica read, in a newer epoch, or outside the batch. In a
+    /// batch, one `max_staleness` read may have halved the timeout of all.
+    fn retries_at_once(&self, layout: &Layout, open: &mut OpenGet<'_>, error: &OperationError) -> bool {
+        let may_succeed_alone = open.was_in_batch
+            && matches!(error, OperationError::SessionAhead(_) | OperationError::Timeout { .. });
+        self.give_up_proof(open.get, &mut open.staleness, error)
+            || ((may_succeed_alone || self.layout.is_past(&layout.stamp))
+                && Instant::now() < open.get.terms.deadline)
+    }
+
+    /// Reads the keys of a batch, with one message for each node.
+    async fn try_together(&self, layout: &Layout, all: &mut [OpenGet<'_>]) -> Vec<GetOutcome> {
+        let Some(shortest) = all.iter().find(|it| it.is_proven()).or(all.first()) else {
+            return Vec::new();
         };
-        let _serving = self.runtime.clients.serve_timed();
+        let terms = shortest.call_terms(layout);
         let assumes_agreement = self.runtime.instruments.has(PlantedBug::AgreementAssumed);
         let level = assumes_agreement.then_some(Level::One);
-        let mut readings: Vec<Reading<'_, ReadRecord>> = Vec::with_capacity(gets.len());
-        let prepare = |(planned, get): (_, &'a Get)| {
-            let plan = self.plan_get::<ReadRecord>(&layout, planned, level)?;
-            readings.push(plan.of(&get.path, None));
-            Ok(())
-        };
-        let prepared: Vec<Result<(), OperationError>> =
-            plans.iter().zip(gets).map(prepare).collect();
+        let mut readings: Vec<Reading<'_, ReadRecord>> = Vec::with_capacity(all.len());
+        let mut prepared = Vec::with_capacity(all.len());
+        for open in &*all {
+            let plan = self.plan_get::<ReadRecord>(layout, open, level);
+            prepared.push(plan.map(|plan| readings.push(plan.of(&open.get.path, None))));
+        }
         self.read(&terms, &mut readings).await;
-        let (mut answers, mut again) = (Vec::with_capacity(gets.len()), Vec::new());
-        let (mut readings, mut small_bytes) = (readings.iter_mut(), 0);
-        for (mut planned, prepared) in plans.into_iter().zip(prepared) {
-            let mut share = Growing::default();
+        let mut outcomes = Vec::with_capacity(all.len());
+        let mut readings = readings.iter_mut();
+        let mut small_bytes = 0;
+        for (open, prepared) in all.iter_mut().zip(prepared) {
+            open.was_in_batch = true;
             let found = prepared.and_then(|()| {
                 let reading = readings.next().expect("it was prepared");
-                share = std::mem::take(&mut reading.share);
+                open.share = std::mem::take(&mut reading.share);
                 reading.take_outcome()
             });
-            let answer = match found {
+            outcomes.push(match found {
                 Ok(mut found) => {
                     if assumes_agreement {
                         found.reached.acks.required = found.reached.acks.n;
                     }
                     let bytes = found.finished.merged.memory_bytes();
                     small_bytes += if bytes <= SMALL_BYTES { bytes } else { 0 };
-                    self.answer(&layout, &planned, found, &mut share).await
+                    self.answer(layout, open, found).await
                 }
                 Err(error) => Err(error),
-            };
-            if let Err(error) = &answer
-                && (share.is_lacking()
-                    || self.starts_over(&layout, &mut planned, error)
-                    || planned.may_succeed_alone(error))
-            {
-                let index = answers.len();
-                again.push(async move { (index, Box::pin(self.get_with(planned, share)).await) });
-            }
-            answers.push(answer);
+            });
         }
-        self.count_small_values(&mut answers, small_bytes);
-        join_all(again).await.into_iter().for_each(|(index, answer)| answers[index] = answer);
-        answers
+        self.count_small_values(&mut outcomes, small_bytes);
+        outcomes
     }
 
     /// Reserves memory for the total of a batch's small values, because a read reserves none for a small value.
-    fn count_small_values(&self, answers: &mut [Result<GetAnswer, OperationError>], bytes: usize) {
+    fn count_small_values(&self, answers: &mut [GetOutcome], bytes: usize) {
         if bytes > SMALL_BYTES {
             let share = Arc::new(self.runtime.memory.clients.take_anyway(bytes));
             for answer in answers.iter_mut().flatten() {
@@ -130,103 +176,51 @@ impl Coordinator {
         }
     }
 
-    fn plan<'a>(&self, get: &'a Get) -> PlannedGet<'a> {
-        PlannedGet { get, staleness: self.plan_staleness(get) }
-    }
-
-    /// Reads a key. Retries if memory is short, the epoch changes, or the session is ahead of the replicas.
-    async fn get_with(
-        self: &Arc<Self>,
-        mut planned: PlannedGet<'_>,
-        mut share: Growing,
-    ) -> Result<GetAnswer, OperationError> {
-        let (get, mut retries) = (planned.get, SessionRetries::default());
-        loop {
-            if share.is_lacking() {
-                let until = (Instant::now() + PATIENCE).min(get.terms.deadline);
-                if !Box::pin(share.wait(&self.runtime.memory.clients, until)).await {
-                    return Err(OperationError::Overloaded);
-                }
-            }
-            let layout = self.layout.coordinating()?;
-            let pause = match self.get_at(&layout, &planned, &mut share).await {
-                Err(error)
-                    if share.is_lacking() || self.starts_over(&layout, &mut planned, &error) =>
-                {
-                    continue;
-                }
-                Err(ahead @ OperationError::SessionAhead(_)) => {
-                    retries.next_pause(get.terms.deadline).ok_or(ahead)?
-                }
-                answer => return answer,
-            };
-            share = Growing::default();
-            Box::pin(sleep(pause)).await;
-        }
-    }
-
-    /// Whether to retry a failed read at once, either as a quorum read instead of a single-replica read, or in a newer
-    /// epoch.
-    fn starts_over(
-        &self,
-        layout: &Layout,
-        planned: &mut PlannedGet<'_>,
-        error: &OperationError,
-    ) -> bool {
-        self.give_up_proof(planned.get, &mut planned.staleness, error)
-            || (self.layout.is_past(&layout.stamp) && Instant::now() < planned.get.terms.deadline)
-    }
-
-    async fn get_at(
-        self: &Arc<Self>,
-        layout: &Layout,
-        planned: &PlannedGet<'_>,
-        share: &mut Growing,
-    ) -> Result<GetAnswer, OperationError> {
-        let get = planned.get;
+    /// Reads the only key of a request. It may share its messages with simultaneous requests.
+    async fn try_alone(self: &Arc<Self>, layout: &Layout, open: &mut OpenGet<'_>) -> GetOutcome {
+        let get = open.get;
         if !get.with_bodies
             && !layout.state.features.has_documents(&get.path.bucket)
-            && let Some(answer) = Box::pin(self.get_without_bodies(layout, planned, share)).await?
+            && let Some(answer) = Box::pin(self.try_without_bodies(layout, open)).await?
         {
             return Ok(answer);
         }
-        let (plan, terms) =
-            (self.plan_get::<ReadRecord>(layout, planned, None)?, planned.call_terms(layout));
+        let plan = self.plan_get::<ReadRecord>(layout, open, None)?;
+        let terms = open.call_terms(layout);
+        let scope = Scope::present();
         // A GET that has waited for memory needs a large record, and goes alone. One that stays on this node has no
         // message to share, and would only wait behind other tasks.
-        let (scope, may_share) = (Scope::present(), share.is_empty() && plan.asks_peers());
-        let found = match may_share && self.reads.takes(&self.runtime, &scope) {
-            true => {
-                let found;
-                (found, *share) = self.read_gathered((get, scope), terms, plan).await;
-                found?
-            }
-            false => self.read_one(&terms, &get.path, plan, share).await?,
+        let may_share = open.share.is_empty() && plan.asks_peers();
+        let found = if may_share && self.reads.takes(&self.runtime, &scope) {
+            let (found, share) = self.read_gathered(get, scope, terms, plan).await;
+            open.share = share;
+            found?
+        } else {
+            self.read_one(&terms, &get.path, plan, &mut open.share).await?
         };
-        self.answer(layout, planned, found, share).await
+        self.answer(layout, open, found).await
     }
 
     /// Reads a key without fetching the bodies of its values. `None` if a replica needs a repair, because a repair
     /// needs the whole record.
-    async fn get_without_bodies(
+    async fn try_without_bodies(
         &self,
         layout: &Layout,
-        planned: &PlannedGet<'_>,
-        share: &mut Growing,
+        open: &mut OpenGet<'_>,
     ) -> Result<Option<GetAnswer>, OperationError> {
-        let (terms, plan) =
-            (planned.call_terms(layout), self.plan_get::<ReadOutline>(layout, planned, None)?);
+        let terms = open.call_terms(layout);
+        let plan = self.plan_get::<ReadOutline>(layout, open, None)?;
         let Found { finished, reached, time_ms, needs_repair, .. } =
-            self.read_one::<ReadOutline>(&terms, &planned.get.path, plan, share).await?;
+            self.read_one::<ReadOutline>(&terms, &open.get.path, plan, &mut open.share).await?;
         if needs_repair {
             return Ok(None);
         }
         let ReadOutline { record, lengths } = finished.merged;
-        let mut answer = self.show(layout, planned, (&record, time_ms), reached)?;
+        let mut answer = self.show(layout, open, &record, time_ms, reached)?;
         if let Shown::One(version) = &answer.shown {
             answer.left_out_bytes = lengths.of(version.dot());
         }
-        answer.share = share.take_share().map(Arc::new);
+        answer.share = open.share.take_share().map(Arc::new);
         Ok(Some(answer))
     }
 
@@ -235,7 +229,7 @@ impl Coordinator {
     fn plan_get<D: Fetched>(
         &self,
         layout: &Layout,
-        PlannedGet { get, staleness }: &PlannedGet<'_>,
+        OpenGet { get, staleness, .. }: &OpenGet<'_>,
         instead: Option<Level>,
     ) -> Result<ReadPlan<'static>, OperationError> {
         let bucket = self.layout.bucket_settings(layout, &get.path.bucket);
@@ -269,15 +263,14 @@ impl Coordinator {
     async fn answer(
         &self,
         layout: &Layout,
-        planned: &PlannedGet<'_>,
+        open: &mut OpenGet<'_>,
         found: Found<ReadRecord>,
-        share: &mut Growing,
-    ) -> Result<GetAnswer, OperationError> {
+    ) -> GetOutcome {
         let Found { finished, reached, time_ms, .. } = found;
-        let (path, record) = (&planned.get.path, &finished.merged.record);
+        let (path, record) = (&open.get.path, &finished.merged.record);
         let _parsing = self.runtime.memory.to_parse(layout.memory_to_show(path, record)).await;
-        let mut answer = self.show(layout, planned, (record, time_ms), reached)?;
-        answer.share = share.take_share().map(Arc::new);
+        let mut answer = self.show(layout, open, record, time_ms, reached)?;
+        answer.share = open.share.take_share().map(Arc::new);
         Ok(answer)
     }
 
@@ -285,8 +278,9 @@ impl Coordinator {
     fn show(
         &self,
         layout: &Layout,
-        PlannedGet { get, staleness }: &PlannedGet<'_>,
-        (record, time_ms): (&Record, u64),
+        OpenGet { get, staleness, .. }: &OpenGet<'_>,
+        record: &Record,
+        time_ms: u64,
         reached: Reached,
     ) -> Result<GetAnswer, OperationError> {
         let freshness = self.conclude(layout, get, staleness, (record, time_ms));

@@ -2,14 +2,15 @@
 
 mod backup;
 mod explain;
+mod keys;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures_util::future::join_all;
 use tokio::time::Instant;
 
 pub use self::backup::ExactMembership;
+use self::keys::only_in_exact_lists;
 use crate::Node;
 use crate::buckets::EditTerms;
 use crate::memory::Memory;
@@ -35,53 +36,7 @@ use starling_types::{
     SiteName, TokenId,
 };
 
-/// Runs some operations one per call, such as those on exact buckets, and all others as one batch. The results are in the
-/// order of the operations.
-async fn by_kind<T, R, One: Future<Output = R>, All: Future<Output = Vec<R>>>(
-    operations: Vec<T>,
-    goes_alone: impl Fn(&T) -> bool,
-    one: impl Fn(T) -> One,
-    together: impl FnOnce(Vec<T>) -> All,
-) -> Vec<R> {
-    let kinds: Vec<bool> = operations.iter().map(goes_alone).collect();
-    if !kinds.contains(&true) {
-        return together(operations).await;
-    }
-    let (mut alone, mut others) = (Vec::new(), Vec::new());
-    for (operation, goes_alone) in operations.into_iter().zip(&kinds) {
-        if *goes_alone { alone.push(one(operation)) } else { others.push(operation) }
-    }
-    let others = async { if others.is_empty() { Vec::new() } else { together(others).await } };
-    let (alone, others) = tokio::join!(biased; join_all(alone), others);
-    let (mut alone, mut others) = (alone.into_iter(), others.into_iter());
-    kinds
-        .into_iter()
-        .filter_map(|goes_alone| if goes_alone { alone.next() } else { others.next() })
-        .collect()
-}
-
-fn only_in_exact_lists(bucket: &Bucket) -> OperationError {
-    OperationError::Level(format!(
-        "a list takes a session or max_staleness only in an exact bucket, and bucket {bucket} is not exact; list it at quorum"
-    ))
-}
-
 impl Node {
-    /// Replaces the outcome with an error if the bucket became exact during the request. The request used ordinary
-    /// records, so it has not seen the bucket's real content.
-    fn unless_exact<T>(
-        &self,
-        bucket: &Bucket,
-        outcome: Result<T, OperationError>,
-    ) -> Result<T, OperationError> {
-        if self.exact.has(bucket) {
-            return Err(OperationError::NotReady(format!(
-                "bucket {bucket} has just become exact; retry"
-            )));
-        }
-        outcome
-    }
-
     /// Opens a session token that another site of a shared bucket has sealed.
     fn session_of_site(&self, token: &str, bucket: &Bucket, key: Option<&Key>) -> Option<Session> {
         let mut of_sites = self.layout.token_keys_of_sites(bucket).into_iter();
@@ -89,77 +44,26 @@ impl Node {
             SessionSeal::new(&theirs, cluster).open(token, bucket, key)
         })
     }
-
-    /// Replaces a read's outcome with an error if the bucket has been closed meanwhile.
-    fn unless_closed<T>(
-        &self,
-        bucket: &Bucket,
-        outcome: Result<T, OperationError>,
-    ) -> Result<T, OperationError> {
-        self.layout.refuse_reads_of(bucket)?;
-        outcome
-    }
 }
 
 impl Service for Arc<Node> {
     fn get(&self, get: Get) -> BoxFuture<'_, Result<GetAnswer, OperationError>> {
-        match self.exact.has(&get.path.bucket) {
-            true => {
-                Box::pin(
-                    async move { self.unless_closed(&get.path.bucket, self.exact.get(&get).await) },
-                )
-            }
-            false => Box::pin(async move {
-                let answer = self.unless_closed(&get.path.bucket, self.coordinator.get(&get).await);
-                self.unless_exact(&get.path.bucket, answer)
-            }),
-        }
+        Box::pin(self.serve_one(vec![get]))
     }
 
     fn write(&self, write: Write) -> BoxFuture<'_, Result<WriteAnswer, OperationError>> {
-        if self.exact.has(&write.mutation.path.bucket) {
-            return Box::pin(self.exact.write(write));
-        }
-        let (bucket, writes) = (write.mutation.path.bucket.clone(), vec![write]);
-        Box::pin(async move {
-            let answer = self.coordinator.write_all(writes).await.swap_remove(0);
-            self.unless_exact(&bucket, answer)
-        })
+        Box::pin(self.serve_one(vec![write]))
     }
 
     fn get_all(&self, gets: Vec<Get>) -> BoxFuture<'_, Vec<Result<GetAnswer, OperationError>>> {
-        Box::pin(by_kind(
-            gets,
-            |get| self.exact.has(&get.path.bucket),
-            |get| self.get(get),
-            move |gets| async move {
-                let answers = self.coordinator.get_all(&gets).await.into_iter().zip(&gets);
-                let checked = |(answer, get): (_, &Get)| {
-                    self.unless_exact(
-                        &get.path.bucket,
-                        self.unless_closed(&get.path.bucket, answer),
-                    )
-                };
-                answers.map(checked).collect()
-            },
-        ))
+        Box::pin(self.serve(gets))
     }
 
     fn write_all(
         &self,
         writes: Vec<Write>,
     ) -> BoxFuture<'_, Vec<Result<WriteAnswer, OperationError>>> {
-        Box::pin(by_kind(
-            writes,
-            |write| self.exact.has(&write.mutation.path.bucket),
-            |write| self.write(write),
-            move |writes| async move {
-                let buckets: Vec<Bucket> =
-                    writes.iter().map(|it| it.mutation.path.bucket.clone()).collect();
-                let answers = self.coordinator.write_all(writes).await.into_iter().zip(&buckets);
-                answers.map(|(answer, bucket)| self.unless_exact(bucket, answer)).collect()
-            },
-        ))
+        Box::pin(self.serve(writes))
     }
 
     fn atomic(&self, atomic: Atomic) -> BoxFuture<'_, Result<AtomicAnswer, OperationError>> {
@@ -171,20 +75,7 @@ impl Service for Arc<Node> {
     }
 
     fn list(&self, list: List) -> BoxFuture<'_, Result<ListAnswer, ListError>> {
-        match self.exact.has(&list.selection.bucket) {
-            true => Box::pin(async move {
-                let bucket = list.selection.bucket.clone();
-                Ok(self.unless_closed(&bucket, Ok(self.exact.list(list).await?))?)
-            }),
-            false => Box::pin(async move {
-                let bucket = list.selection.bucket.clone();
-                if !list.terms.freshness.fits_ordinary_list() {
-                    return Err(only_in_exact_lists(&bucket).into());
-                }
-                let page = self.coordinator.list(list).await?;
-                Ok(self.unless_exact(&bucket, self.unless_closed(&bucket, Ok(page)))?)
-            }),
-        }
+        Box::pin(self.serve_one(vec![list]))
     }
 
     fn find(&self, list: List, query: IndexQuery) -> BoxFuture<'_, Result<ListAnswer, FindError>> {
