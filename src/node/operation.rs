@@ -2,11 +2,13 @@
 //! already parsed, and has no status codes yet.
 
 mod access;
+mod before;
 mod changes;
 mod exact;
 mod find;
 mod list;
 mod sites;
+mod touch;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -17,6 +19,7 @@ use tokio::time::Instant;
 pub use self::access::{
     Caller, CallerError, Grant, GrantError, MadeToken, NewToken, Proof, TokenEntry, TokenError,
 };
+pub use self::before::{replica_count, require_unmodified};
 pub use self::changes::{
     ChangesPage, Follow, FollowError, Follower, KeyChange, KeyWatch, Patience, Since,
 };
@@ -31,6 +34,7 @@ pub use self::sites::{
     ReplicationAsk, ReplicationRequest, ReplicationResponse, SiteAddress, SiteChange, SiteError,
     SiteFailure, SiteIdentity, SiteOrder, SiteTransport, longest_silence,
 };
+pub use self::touch::{TouchError, touch};
 use crate::memory::{Memory, Share};
 use crate::peers::calls::CallOptions;
 use crate::view::{

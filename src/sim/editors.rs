@@ -31,7 +31,7 @@ use super::scenario::{EDITED_KEYS, Workload};
 use super::world::World;
 use starling_node::operation::{
     BucketPatch, Freshness, Get, Mutation, OperationError, RequestOptions, Seen, Sender, Service,
-    Write, WriteKind,
+    TouchError, Write, WriteKind, touch,
 };
 use starling_protocol::causality::{Content, Context, Intent, MOST_RECEIPTS, Shown, Value};
 use starling_protocol::operation::WriteAnswer;
@@ -286,7 +286,15 @@ impl Shared {
                 self.world.machines[node].running().and_then(|it| it.serving()).is_some();
             let writing = through(&self.world, node, |node| async move {
                 let path = write.mutation.path.clone();
-                Some(node.write(write).await.map(|answer| {
+                let written = match write.kind {
+                    WriteKind::Touch => match touch(&node, write, None).await {
+                        Ok(answer) => Ok(answer),
+                        Err(TouchError::Failed(error)) => Err(error),
+                        Err(TouchError::NoSingleValue(_) | TouchError::Outrun) => return None,
+                    },
+                    _ => node.write(write).await,
+                };
+                Some(written.map(|answer| {
                     let context = node.open_context(&answer.context, &path).ok();
                     (answer, context)
                 }))

@@ -36,3 +36,11 @@ fn an_undo_that_does_not_yield_is_found_in_documents_and_with_lww() {
         );
     }
 }
+
+#[test]
+fn a_touch_that_undoes_a_concurrent_write_is_found() {
+    let options = Options { bug: Some(PlantedBug::TouchRanksAsNew), ..Options::default() };
+    let mut violations = (UNDOS_FROM..UNDOS_FROM + 60)
+        .flat_map(|seed| run(Scenario::from_seed(seed), &options).violations);
+    assert!(violations.any(|it| it.property.starts_with("P22")));
+}

@@ -266,16 +266,6 @@ impl App {
         }
     }
 
-    /// How many replicas the keys of a bucket have; for error messages.
-    pub fn replica_count(&self, bucket: &Bucket) -> u8 {
-        let bucket = self.service.bucket(bucket);
-        let n = bucket.map_or(ReplicationFactor::default().get(), |bucket| bucket.n);
-        let Ok(cluster) = self.service.cluster() else { return n };
-        let holds = |role| matches!(role, NodeRole::Member | NodeRole::Leaving);
-        let holders = cluster.nodes.iter().filter(|node| holds(node.role) && node.weight > 0.0);
-        u8::try_from(holders.count()).map_or(n, |holders| n.min(holders.max(1)))
-    }
-
     /// Waits for memory for a large response, before it is made.
     pub async fn make_room(&self, bytes: usize) -> Result<Share, Failure> {
         let share = self.service.memory().clients.take(bytes, Instant::now() + PATIENCE).await;

@@ -77,8 +77,7 @@ pub(crate) async fn write(
 pub(crate) struct BegunWrite<'a> {
     app: &'a App,
     call: &'a Call<'a>,
-    /// `None` if the write gets no audit line.
-    outcome: Option<&'static str>,
+    outcome: &'static str,
     path: KeyPath,
     /// `None` for a deletion.
     value_bytes: Option<u64>,
@@ -92,25 +91,20 @@ impl<'a> BegunWrite<'a> {
             Content::Tombstone => None,
         };
         let (path, is_edit) = (write.mutation.path.clone(), write.kind.is_edit());
-        Self { app, call, outcome: Some("unknown"), path, value_bytes, is_edit }
+        Self { app, call, outcome: "unknown", path, value_bytes, is_edit }
     }
 
     /// Sets the outcome of a failed write for the audit log. Unlike `end`, it does not update the usage statistics.
     pub(crate) fn fail(mut self, code: Code) {
-        self.outcome = Some(code.name());
-    }
-
-    /// Reports nothing, because the write was not applied and the request goes on in another way.
-    pub(crate) fn withdraw(mut self) {
-        self.outcome = None;
+        self.outcome = code.name();
     }
 
     pub(crate) fn end(mut self, wrote: Result<&WriteAnswer, &OperationError>) {
-        self.outcome = Some(match wrote {
+        self.outcome = match wrote {
             Ok(wrote) if wrote.is_replay => "replayed",
             Ok(_) => "ok",
             Err(error) => Failure::from(error.clone()).code().name(),
-        });
+        };
         self.app.observer.key_used(&KeyUse {
             kind: if self.value_bytes.is_some() { UseKind::Write } else { UseKind::Delete },
             bucket: &self.path.bucket,
@@ -129,7 +123,7 @@ impl<'a> BegunWrite<'a> {
 impl Drop for BegunWrite<'_> {
     fn drop(&mut self) {
         let log = self.app.observer.audit_log().filter(|log| log.covers(&self.path.bucket));
-        let Some((log, outcome)) = log.zip(self.outcome) else { return };
+        let Some(log) = log else { return };
         let token = self.call.caller.as_ref().map(|caller| (caller.entry.name(), caller.id));
         log.record(&AuditEntry {
             time: &answer::rfc3339(self.app.service.wall_ms()),
@@ -140,7 +134,7 @@ impl Drop for BegunWrite<'_> {
                 Some(_) => "put",
             },
             path: &self.path,
-            outcome,
+            outcome: self.outcome,
             token: token.as_ref().map(|(name, id)| (name.as_str(), *id)),
             client: self.call.client,
             forwarded_for: self.call.forwarded_for(),

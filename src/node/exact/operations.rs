@@ -134,10 +134,13 @@ impl Exact {
 
     /// Writes or deletes a key.
     pub(crate) async fn write(&self, write: Write) -> Result<WriteAnswer, OperationError> {
-        let answer = self.atomic(Atomic::of(AtomicOperation::Write, write)).await?;
+        let bucket = write.mutation.path.bucket.clone();
+        let terms = write.terms.clone();
+        let operations = vec![AtomicOperation::Write(Box::new(write))];
+        let answer = self.atomic(Atomic { bucket, operations, intent: None, account: None, terms }).await?;
         match answer.results.into_iter().next() {
             Some(AtomicResult::Wrote(wrote)) => Ok(wrote),
-            Some(AtomicResult::Refused { error, .. }) => Err(error),
+            Some(AtomicResult::Refused(error)) => Err(error),
             _ => Err(OperationError::KeyReused),
         }
     }
@@ -395,7 +398,7 @@ impl Exact {
 /// The `Intent` of a transaction that has only one write. Its `Idempotency-Key` is hashed with the written key, so that
 /// it applies to that key alone, as in other buckets.
 fn intent_of_one(operations: &[AtomicOperation]) -> Option<Intent> {
-    let [AtomicOperation::Write(write) | AtomicOperation::Touch(write)] = operations else {
+    let [AtomicOperation::Write(write)] = operations else {
         return None;
     };
     let Intent { key, request } = write.intent?;
@@ -405,18 +408,17 @@ fn intent_of_one(operations: &[AtomicOperation]) -> Option<Intent> {
 
 impl AtomicOperation {
     fn into_key_operation(self, most_bytes: u64) -> KeyOperation {
-        let (write, is_touch) = match self {
+        let write = match self {
             Self::Read(key, conditions) => {
                 return KeyOperation { key, conditions, action: KeyAction::Get };
             }
-            Self::Write(write) => (*write, false),
-            Self::Touch(write) => (*write, true),
+            Self::Write(write) => *write,
         };
         let (mutation, lifespan) = (write.mutation, write.lifespan);
         let mut conditions = mutation.conditions;
         conditions.extend(mutation.seen.as_condition());
         let action = match mutation.content {
-            _ if is_touch || write.kind == WriteKind::Touch => KeyAction::Touch(lifespan),
+            _ if write.kind == WriteKind::Touch => KeyAction::Touch(lifespan),
             Content::Value(value) if write.kind.is_edit() => {
                 KeyAction::Edit { source: value.body, lifespan, most_bytes }
             }
@@ -441,7 +443,6 @@ impl BucketCall<'_> {
             let found = results.iter_mut().zip(keys).nth(place as usize);
             found.into_iter().for_each(|(it, (key, _))| *it = result(key));
         };
-        let failed = |error| AtomicResult::Refused { error, was_deleted: false };
         let (states, counted) = match end {
             TransactionEnd::Done(states) => (states, Vec::new()),
             TransactionEnd::Counted(states, counted) => (states, counted),
@@ -452,15 +453,15 @@ impl BucketCall<'_> {
                 return Ok(AtomicAnswer { is_done: false, is_replay, results });
             }
             TransactionEnd::Uneditable(place, error) => {
-                refuse(place, &|_| failed(error.clone().into()));
+                refuse(place, &|_| AtomicResult::Refused(error.clone().into()));
                 return Ok(AtomicAnswer { is_done: false, is_replay, results });
             }
             TransactionEnd::NotUnique(place, index) => {
-                refuse(place, &|_| failed(ExactFailure::NotUnique(index.clone()).into()));
+                refuse(place, &|_| AtomicResult::Refused(ExactFailure::NotUnique(index.clone()).into()));
                 return Ok(AtomicAnswer { is_done: false, is_replay, results });
             }
             TransactionEnd::Unindexable(place, index) => {
-                refuse(place, &|_| failed(ExactFailure::Unindexable(index.clone()).into()));
+                refuse(place, &|_| AtomicResult::Refused(ExactFailure::Unindexable(index.clone()).into()));
                 return Ok(AtomicAnswer { is_done: false, is_replay, results });
             }
             TransactionEnd::IndexBuilding(index) => {
@@ -643,7 +644,7 @@ impl BucketCall<'_> {
             reached: self.reached(),
             epoch: self.layout.state.epoch,
         };
-        AtomicResult::Refused { error, was_deleted: !head.is_live() && head.revision > 0 }
+        AtomicResult::Refused(error)
     }
 }
 

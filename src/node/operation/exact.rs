@@ -26,22 +26,6 @@ pub enum AtomicOperation {
     Read(Key, Vec<Condition>),
     /// Writes, edits or deletes a key.
     Write(Box<Write>),
-    /// Updates only the key's expiry, from the write's `lifespan`. The write's value is ignored.
-    Touch(Box<Write>),
-}
-
-impl Atomic {
-    /// Wraps a single write.
-    pub fn of(operation: fn(Box<Write>) -> AtomicOperation, write: Write) -> Self {
-        let (bucket, terms) = (write.mutation.path.bucket.clone(), write.terms.clone());
-        Self {
-            bucket,
-            operations: vec![operation(Box::new(write))],
-            intent: None,
-            account: None,
-            terms,
-        }
-    }
 }
 
 /// The result of an [`Atomic`].
@@ -61,12 +45,7 @@ pub enum AtomicResult {
     Read(Box<GetAnswer>),
     Wrote(WriteAnswer),
     /// A condition failed, an edit can't be applied, or a unique index rejects the write.
-    Refused {
-        /// [`OperationError::PreconditionFailed`], [`OperationError::Document`] or [`OperationError::Exact`].
-        error: OperationError,
-        /// The key had a value that was deleted.
-        was_deleted: bool,
-    },
+    Refused(OperationError),
     /// Another operation was refused.
     NotApplied,
 }

@@ -185,6 +185,8 @@ pub enum PlantedBug {
     RoundSharesContext,
     /// A yielding write is minted as an ordinary one.
     UndoNeverYields,
+    /// With `lww`, a touch ranks by its own stamp.
+    TouchRanksAsNew,
     /// A write joins a round whose read has begun.
     RunningReadJoined,
     /// A replica that mints a write on arrival looks for its `Idempotency-Key` only in its own record.

@@ -1,4 +1,4 @@
-//! Races an undo against a client's write, once for each key. Even keys are documents, and odd ones use `lww`.
+//! Races an undo or a touch against a client's write, once for each key. Even keys are documents, and odd ones use `lww`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -45,7 +45,7 @@ impl Shared {
             let Some(raced) = self.damage(key, &mut random).await else { continue };
             // A fault that begins in this pause can part the two writes.
             sleep(ms(random.random_range(0..3_000))).await;
-            let undoing = self.undo(&raced, random.random());
+            let undoing = self.undo_or_touch(&raced, random.random());
             tokio::join!(biased; undoing, self.write_beside(&raced, random.random()));
             self.read(node, key, Level::Quorum).await;
         }
@@ -72,14 +72,19 @@ impl Shared {
         Some(RacedKey { key, unchanged, context: Some(context?) })
     }
 
-    async fn undo(&self, raced: &RacedKey, seed: u64) {
+    async fn undo_or_touch(&self, raced: &RacedKey, seed: u64) {
         let random = &mut StdRng::seed_from_u64(seed);
         let earlier = match raced.context {
             None => Some(json!({"title": "earlier", "same": 1})),
             Some(_) => random.random_bool(0.7).then(|| json!({"title": "earlier", "same": 1})),
         };
         let mut write = self.write_of(raced.key, WriteKind::Yielding, earlier, random);
-        write.mutation.conditions.push(raced.unchanged.clone());
+        let has_lww_value = !raced.key.is_multiple_of(2) && raced.context.is_some();
+        if has_lww_value && random.random() {
+            write.kind = WriteKind::Touch;
+        } else {
+            write.mutation.conditions.push(raced.unchanged.clone());
+        }
         // A replica that is cut off takes this level, as another site would.
         if random.random() {
             write.terms.level = Some(Level::One);

@@ -357,7 +357,7 @@ impl ExactClients {
         };
         if !is_done {
             let is_refused =
-                |place: &usize| matches!(results[*place], AtomicResult::Refused { .. });
+                |place: &usize| matches!(results[*place], AtomicResult::Refused(_));
             return ExactResponse::Refused((0..results.len()).filter(is_refused).collect());
         }
         let seen = operations.iter().zip(&results).filter_map(|(operation, result)| match result {

@@ -110,7 +110,7 @@ fn revision_of(result: &AtomicResult) -> Option<u64> {
 
 fn refusal_of(result: &AtomicResult) -> Option<&ExactFailure> {
     match result {
-        AtomicResult::Refused { error: OperationError::Exact(failure), .. } => Some(failure),
+        AtomicResult::Refused(OperationError::Exact(failure)) => Some(failure),
         _ => None,
     }
 }

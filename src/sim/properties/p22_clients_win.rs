@@ -1,4 +1,4 @@
-//! P22: a quorum read shows a client's acknowledged write, although an undo has written the key at the same time.
+//! P22: a quorum read shows a client's acknowledged write, although an undo or a touch has written the key at the same time.
 
 use serde_json::{Value, json};
 use tokio::time::Instant;

@@ -16,7 +16,7 @@ pub const FINDERS_FROM: u64 = 3 * PLOTS_FROM;
 /// The first seed whose clients use sessions. Also applies to runs of an exact bucket.
 pub const SESSIONS_FROM: u64 = 4 * PLOTS_FROM;
 
-/// The first seed whose clients write beside an undo.
+/// The first seed whose clients write beside an undo or a touch.
 pub const UNDOS_FROM: u64 = 5 * PLOTS_FROM;
 
 /// The number of keys in such a run.
@@ -36,7 +36,7 @@ pub enum Workload {
     Finders,
     /// The clients use sessions or `max_staleness`. Checked by P19.
     Sessions,
-    /// The clients write beside an undo. Checked by P22.
+    /// The clients write beside an undo or a touch. Checked by P22.
     Undos,
 }
 

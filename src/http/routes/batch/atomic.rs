@@ -193,7 +193,7 @@ fn report(
             begun.into_iter().for_each(|write| write.end(Ok(&wrote)));
             return Ok(OperationOutcome::Wrote(wrote));
         }
-        AtomicResult::Refused { error, .. } => error.into(),
+        AtomicResult::Refused(error) => error.into(),
         AtomicResult::NotApplied => {
             Failure::new(Code::NotApplied, "another operation of the batch was refused")
         }

@@ -15,7 +15,7 @@ use crate::request::usage::{self, BegunWrite};
 use crate::routes::kv;
 use starling_api::batch::{BatchMethod, BatchOperation};
 use starling_node::memory::Share;
-use starling_node::operation::{
+use starling_node::operation::{replica_count, 
     Freshness, Get, GetAnswer, Mutation, OperationError, RequestOptions, Write, WriteAnswer,
 };
 use starling_protocol::causality::{Content, Value};
@@ -101,7 +101,7 @@ impl<'a> Requested<'a> {
             let is_such = |operation: &&Operation<'_>| operation.is_read() == (kind == Kind::Read);
             let Some(first) = operations.iter().find(is_such) else { return Ok(None) };
             let n =
-                || Bucket::new(&first.said.bucket).map_or(0, |bucket| app.replica_count(&bucket));
+                || Bucket::new(&first.said.bucket).map_or(0, |bucket| replica_count(&*app.service, &bucket));
             let terms = asked.terms(kind, n)?;
             Ok(Some(RequestOptions {
                 level: terms.level,

@@ -8,7 +8,7 @@ use crate::message::parameters::{self, Kind, RawParameters, give};
 use crate::message::{query, target};
 use crate::request::app::{App, Call};
 use crate::routes::listing::options::{ListOptions, Options};
-use starling_node::operation::{Follow, Since};
+use starling_node::operation::{replica_count, Follow, Since};
 
 const TAKES: &str =
     "changes take since, prefix, limit, values, wait, timeout, and are always read at quorum";
@@ -38,7 +38,7 @@ pub(super) fn parse(
     };
     let asked =
         RawParameters::collect_beside(head.uri.query(), &head.headers, Kind::List, &mut own)?;
-    let timeout = asked.terms(Kind::List, || app.replica_count(&bucket))?.timeout;
+    let timeout = asked.terms(Kind::List, || replica_count(&*app.service, &bucket))?.timeout;
     let ListOptions { selection, limit, with_values, .. } = of_list.parse(bucket)?;
     // A reconnecting browser repeats the original URL, and sends its latest position in `Last-Event-ID`. So that header
     // overrides `since`.

@@ -1,6 +1,5 @@
 //! GET, HEAD, PUT, POST, PATCH and DELETE of keys. Batch operations share this code.
 
-mod before;
 mod edit;
 mod get;
 mod idempotency;
@@ -13,7 +12,7 @@ use std::sync::Arc;
 use crate::message::error::{Code, Failure};
 use crate::message::parameters::{Kind, RawParameters};
 use crate::request::app::{App, Call};
-use starling_node::operation::{Freshness, RequestOptions, Service, Session, TokenFailure};
+use starling_node::operation::{replica_count, Freshness, RequestOptions, Service, Session, TokenFailure};
 use starling_types::{Bucket, Key, Level};
 
 pub(crate) use edit::{authorize_expect, edit, explain_edit, make_edit};
@@ -32,7 +31,7 @@ pub(super) fn terms(
     kind: Kind,
     (bucket, key): (&Bucket, Option<&Key>),
 ) -> Result<RequestOptions, Failure> {
-    let terms = asked.terms(kind, || app.replica_count(bucket))?;
+    let terms = asked.terms(kind, || replica_count(&*app.service, bucket))?;
     let max_staleness_ms = asked.max_staleness_ms(kind)?;
     let session =
         asked.session().map(|token| session(&*app.service, token, bucket, key)).transpose()?;

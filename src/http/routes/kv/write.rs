@@ -5,7 +5,6 @@ use http::header::{CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use tokio::time::Instant;
 
-use super::before::{self, Wanted};
 use super::get::DEFAULT_TYPE;
 use super::idempotency::{intent, sender};
 use crate::message::answer::{self, Answer, Payload};
@@ -17,7 +16,7 @@ use crate::request::app::{App, Call};
 use crate::request::body::RequestBody;
 use crate::request::usage;
 use starling_api::batch::{MOST_DATE_BYTES, MOST_META_BYTES, WRITTEN};
-use starling_node::operation::{Mutation, Seen, TokenFailure, Write, WriteAnswer, WriteKind};
+use starling_node::operation::{Mutation, Seen, TokenFailure, Write, WriteAnswer, WriteKind, require_unmodified};
 use starling_protocol::causality::{Content, Text, Value};
 use starling_types::KeyPath;
 use time::OffsetDateTime;
@@ -123,12 +122,7 @@ pub(super) async fn apply_unmodified_since(
     headers: &HeaderMap,
     write: &mut Write,
 ) -> Result<(), Failure> {
-    if let Some(date_s) = preconditions::unmodified_since(headers) {
-        let found = before::read(app, write, Wanted::Heads).await?;
-        let condition = before::unchanged_since(date_s, &found, &write.mutation.seen);
-        write.mutation.conditions.push(condition);
-    }
-    Ok(())
+    Ok(require_unmodified(&*app.service, write, preconditions::unmodified_since(headers)).await?)
 }
 
 /// Decodes the context token of a write.

@@ -272,7 +272,8 @@ impl<'a> WriteEdit<'a> {
     fn touched(&self, here: &Record) -> Option<VersionHead> {
         let pending = self.pending();
         let keeps_rank = matches!(pending.write.kind, WriteKind::Touch | WriteKind::Rewrite)
-            && pending.resolve == Resolve::Lww;
+            && pending.resolve == Resolve::Lww
+            && !self.driver.has(PlantedBug::TouchRanksAsNew);
         keeps_rank.then(|| self.known(here).at(self.now_ms).winner().copied())?
     }
 

@@ -37,7 +37,7 @@ impl EditSources {
             let report = DocumentEdit::parse(source).ok().and_then(|edit| edit.report(*note));
             match (report.map(Box::new), results.get_mut(*place as usize)) {
                 (report, Some(AtomicResult::Wrote(wrote))) => wrote.unused_bound = report,
-                (Some(mut report), Some(AtomicResult::Refused { error, .. })) => {
+                (Some(mut report), Some(AtomicResult::Refused(error))) => {
                     let OperationError::PreconditionFailed { set, .. } = error else { continue };
                     if set.is_none() {
                         report.text = format!("the key has no value: {}", report.text);

@@ -3,12 +3,9 @@
 //! The key may change between the read and the write. So the write is made conditional on the key still having the
 //! versions that were read. The minter checks that condition, as it does for `If-Match`.
 
-use crate::request::app::App;
-use starling_node::operation::{
-    Condition, Get, GetAnswer, OperationError, RequestOptions, Seen, Write,
-};
-use starling_node::view::LevelView;
-use starling_types::Level;
+use super::{Condition, Get, GetAnswer, OperationError, RequestOptions, Seen, Service, Write};
+use crate::view::{LevelView, NodeRole};
+use starling_types::{Bucket, Level, ReplicationFactor};
 
 /// How much to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,17 +18,44 @@ pub(super) enum Wanted {
     ValueOfAll,
 }
 
+/// Adds the condition that `If-Unmodified-Since` stands for, with the date in seconds since 1970.
+///
+/// # Errors
+/// Those of a read.
+pub async fn require_unmodified(
+    service: &dyn Service,
+    write: &mut Write,
+    date_s: Option<u64>,
+) -> Result<(), OperationError> {
+    if let Some(date_s) = date_s {
+        let found = read(service, write, Wanted::Heads).await?;
+        let condition = unchanged_since(date_s, &found, &write.mutation.seen);
+        write.mutation.conditions.push(condition);
+    }
+    Ok(())
+}
+
+/// How many replicas the keys of a bucket have; for error messages.
+pub fn replica_count(service: &dyn Service, bucket: &Bucket) -> u8 {
+    let bucket = service.bucket(bucket);
+    let n = bucket.map_or(ReplicationFactor::default().get(), |bucket| bucket.n);
+    let Ok(cluster) = service.cluster() else { return n };
+    let holds = |role| matches!(role, NodeRole::Member | NodeRole::Leaving);
+    let holders = cluster.nodes.iter().filter(|node| holds(node.role) && node.weight > 0.0);
+    u8::try_from(holders.count()).map_or(n, |holders| n.min(holders.max(1)))
+}
+
 /// Reads the key of a write at the write's own level.
 pub(super) async fn read(
-    app: &App,
+    service: &dyn Service,
     write: &Write,
     wanted: Wanted,
 ) -> Result<GetAnswer, OperationError> {
     let path = &write.mutation.path;
     if let Some(level) = write.terms.level {
-        level.for_write(app.replica_count(&path.bucket))?;
+        level.for_write(replica_count(service, &path.bucket))?;
     }
-    let level = write.terms.level.or_else(|| match app.service.bucket(&path.bucket).ok()?.w {
+    let level = write.terms.level.or_else(|| match service.bucket(&path.bucket).ok()?.w {
         LevelView::Name(name) => Level::parse_name(&name).ok(),
         LevelView::Count(count) => Level::parse_count(&count.to_string()).ok(),
     });
@@ -40,7 +64,7 @@ pub(super) async fn read(
     let get = |level| {
         let terms = RequestOptions { level, ..write.terms.clone() };
         let with_bodies = wanted != Wanted::Heads;
-        app.service.get(Get { path: path.clone(), version: None, with_bodies, terms })
+        service.get(Get { path: path.clone(), version: None, with_bodies, terms })
     };
     if wanted == Wanted::ValueOfAll {
         match get(Some(Level::All)).await {
