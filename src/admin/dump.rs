@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use chrono::{DateTime, Utc};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use starling_api::keys::KeyView;
 use starling_types::Key;
+use starling_types::dates;
 
 /// One line: a key with all that is stored under it, or a mark.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,7 +116,7 @@ impl Entry {
         }
         for version in self.all_versions() {
             version.body()?;
-            version.left_ms(OffsetDateTime::UNIX_EPOCH)?;
+            version.left_ms(DateTime::UNIX_EPOCH)?;
         }
         Ok(())
     }
@@ -143,11 +143,10 @@ impl Entry {
     }
 
     /// The remaining lifetime in milliseconds; 0 if expired, `None` if the entry never expires.
-    pub fn left_ms(&self, now: OffsetDateTime) -> anyhow::Result<Option<u64>> {
+    pub fn left_ms(&self, now: DateTime<Utc>) -> anyhow::Result<Option<u64>> {
         let Some(expires) = &self.expires else { return Ok(None) };
-        let expires =
-            OffsetDateTime::parse(expires, &Rfc3339).context("expires is not an RFC 3339 date")?;
-        Ok(Some(u64::try_from((expires - now).whole_milliseconds()).unwrap_or_default()))
+        let expires = dates::parse(expires).context("expires is not an RFC 3339 date")?;
+        Ok(Some(u64::try_from((expires - now).num_milliseconds()).unwrap_or_default()))
     }
 
     /// False for a deletion.
@@ -229,7 +228,7 @@ mod tests {
 
     #[test]
     fn an_expired_entry_has_no_time_left() {
-        let now = OffsetDateTime::from_unix_timestamp(784_111_777).expect("in range");
+        let now = DateTime::from_timestamp_secs(784_111_777).expect("in range");
         for (expires, left_ms) in [
             (r#""1994-11-06T08:49:38.500Z""#, Some(1_500)),
             (r#""1994-11-06T08:49:36.000Z""#, Some(0)),

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use chrono::{DateTime, TimeDelta, Utc};
 use rustix::time::{ClockId, clock_gettime};
-use time::OffsetDateTime;
 
 use crate::progress::Progress;
 use crate::words::span;
+use starling_types::dates;
 
 /// If two clocks differ by more than this, one of them counts as wrong.
 pub const TOLERANCE: Duration = Duration::from_secs(60);
@@ -14,47 +15,44 @@ pub const TOLERANCE: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug)]
 pub struct NodeClock {
     /// The nodes' time at the moment when this machine booted.
-    at_boot: OffsetDateTime,
+    at_boot: DateTime<Utc>,
 }
 
 impl NodeClock {
     /// This machine's clock, for use when no node reports its time.
     pub fn local() -> Self {
-        Self::starting_at(OffsetDateTime::now_utc())
+        Self::starting_at(Utc::now())
     }
 
     /// The clock of a node that reported the time `reported`, in a request that took `round_trip` and has just ended.
     /// Warns if this machine's clock differs much.
-    pub fn of_response(
-        reported: OffsetDateTime,
-        round_trip: Duration,
-        progress: &Progress,
-    ) -> Self {
-        let ahead = OffsetDateTime::now_utc() - reported;
+    pub fn of_response(reported: DateTime<Utc>, round_trip: Duration, progress: &Progress) -> Self {
+        let ahead = Utc::now() - reported;
         // The node read its clock at an unknown moment during the request. If the local clock showed the same time at
         // some moment of the request, it is the more precise estimate.
-        if !ahead.is_negative() && ahead <= round_trip {
+        if ahead.to_std().is_ok_and(|ahead| ahead <= round_trip) {
             return Self::local();
         }
-        if ahead.unsigned_abs() > TOLERANCE + round_trip {
+        let apart = ahead.abs().to_std().unwrap_or_default();
+        if apart > TOLERANCE + round_trip {
             progress.note(&format!("warning: this machine's clock is {} {} the node's. Values expire by the node's clock, so \
                  check that it is right",
-                span(ahead.unsigned_abs().as_secs()),
-                if ahead.is_negative() { "behind" } else { "ahead of" }));
+                span(apart.as_secs()),
+                if ahead < TimeDelta::zero() { "behind" } else { "ahead of" }));
         }
         Self::starting_at(reported)
     }
 
-    pub fn now(self) -> OffsetDateTime {
+    pub fn now(self) -> DateTime<Utc> {
         self.at_boot + uptime()
     }
 
     /// The time in ms since 1970.
     pub fn now_ms(self) -> u64 {
-        u64::try_from(self.now().unix_timestamp_nanos() / 1_000_000).unwrap_or_default()
+        dates::ms_of(self.now())
     }
 
-    fn starting_at(now: OffsetDateTime) -> Self {
+    fn starting_at(now: DateTime<Utc>) -> Self {
         Self { at_boot: now - uptime() }
     }
 }

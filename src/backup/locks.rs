@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use chrono::{DateTime, Utc};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Method};
 use md5::{Digest as _, Md5};
@@ -14,12 +15,11 @@ use object_store::aws::AmazonS3;
 use object_store::client::HttpClient;
 use object_store::path::Path;
 use object_store::signer::{SignedUrlOptions, Signer as _};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::s3::{S3Call, S3Refusal, S3Server, status_of};
 use super::target::{BackupTarget, TargetStorage, within};
 use starling_admin::note;
+use starling_types::dates;
 
 /// How many locks are extended at once.
 const AT_ONCE: usize = 16;
@@ -38,7 +38,7 @@ pub struct LockClient {
 #[derive(Clone)]
 struct Lock {
     mode: String,
-    until: OffsetDateTime,
+    until: DateTime<Utc>,
 }
 
 enum LockRequest {
@@ -97,9 +97,7 @@ impl Locks<'_> {
         match self.of(file).await? {
             Some(present) if present.until >= wanted.until => return Ok(()),
             // S3 refuses to change the mode of a lock that has not expired.
-            Some(present) if present.until > OffsetDateTime::now_utc() => {
-                longer.mode = present.mode
-            }
+            Some(present) if present.until > Utc::now() => longer.mode = present.mode,
             _ => {}
         }
         let Err(refusal) = self.send(file, &LockRequest::PutRetention(longer.to_xml()?)).await
@@ -154,7 +152,7 @@ impl Lock {
         let Some(until) = headers.get("x-amz-object-lock-retain-until-date") else {
             return Ok(None);
         };
-        let until = OffsetDateTime::parse(until.to_str()?, &Rfc3339);
+        let until = dates::parse(until.to_str()?);
         let until = until.context("the date of a lock can't be read")?;
         Ok(Some(Self { mode: mode.to_str()?.to_owned(), until }))
     }
@@ -164,7 +162,7 @@ impl Lock {
             "<Retention xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Mode>{}</Mode>\
              <RetainUntilDate>{}</RetainUntilDate></Retention>",
             self.mode,
-            self.until.format(&Rfc3339)?
+            dates::shortest_rfc3339(self.until)
         );
         Ok(xml.into())
     }

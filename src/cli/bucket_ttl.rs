@@ -7,8 +7,6 @@ use clap::Args;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use serde_json::json;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::bucket_contents::describe_keys;
 use super::consent::{self, Consent};
@@ -27,6 +25,7 @@ use starling_admin::words::counted;
 use starling_api::buckets::BucketView;
 use starling_api::keys::KeyView;
 use starling_import::Cluster;
+use starling_types::dates;
 use starling_types::{Bucket, Key, Level, Ttl};
 
 /// How many keys are touched at once.
@@ -167,7 +166,7 @@ impl TtlPass<'_> {
     fn is_due(&self, expires: Option<&str>) -> anyhow::Result<bool> {
         let Some(expires) = expires else { return Ok(self.ttl.is_some()) };
         let Some(ttl) = self.ttl.filter(|_| !self.args.extend) else { return Ok(true) };
-        let expires = OffsetDateTime::parse(expires, &Rfc3339).context("a date can't be read")?;
+        let expires = dates::parse(expires).context("a date can't be read")?;
         Ok(expires > self.clock.now() + Duration::from_millis(ttl.ms()))
     }
 

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use chrono::DateTime;
 use clap::{Args, Subcommand};
-use time::OffsetDateTime;
 
 use super::exit::Outcome;
 use super::output;
@@ -261,8 +261,8 @@ impl Folder {
 }
 
 fn day(issued: &Issued) -> String {
-    let end = OffsetDateTime::from_unix_timestamp(issued.not_after);
-    end.map_or_else(|_| "for ever".into(), |end| end.date().to_string())
+    let end = DateTime::from_timestamp_secs(issued.not_after);
+    end.map_or_else(|| "for ever".into(), |end| end.date_naive().to_string())
 }
 
 /// Settings need absolute paths, because they may be read from another folder.

@@ -128,22 +128,8 @@ impl fmt::Display for SettingsErrors {
 pub(super) fn nearest(wrong: &str, names: &[&str]) -> Option<String> {
     let last_part = |name: &str| name.rsplit('.').next().map(str::to_owned);
     let distance = |name: &str| {
-        if last_part(name) == last_part(wrong) { 1 } else { edit_distance(wrong, name) }
+        if last_part(name) == last_part(wrong) { 1 } else { strsim::levenshtein(wrong, name) }
     };
     let (distance, name) = names.iter().map(|name| (distance(name), *name)).min()?;
     (distance <= (wrong.len() / 3).max(2)).then(|| name.to_owned())
-}
-
-/// Levenshtein's distance, in bytes: names of settings are ASCII.
-fn edit_distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.bytes().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, y) in b.bytes().enumerate() {
-            let replaced = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }

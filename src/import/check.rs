@@ -1,8 +1,8 @@
 //! Finds entries that a node would reject, before anything is written.
 
 use anyhow::{Context as _, anyhow, ensure};
+use chrono::{DateTime, Utc};
 use http::{HeaderName, HeaderValue};
-use time::OffsetDateTime;
 
 use starling_admin::client::Client;
 use starling_admin::dump::Entry;
@@ -18,7 +18,7 @@ const CLOCKS_DIFFER_MS: u64 = 24 * 3_600 * 1_000;
 /// The constraints that entries must meet.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    now: OffsetDateTime,
+    now: DateTime<Utc>,
     node: LimitsView,
     /// Each entry must say when it was modified.
     needs_dates: bool,
@@ -34,7 +34,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    pub fn new(node: LimitsView, now: OffsetDateTime) -> Self {
+    pub fn new(node: LimitsView, now: DateTime<Utc>) -> Self {
         Self {
             now,
             node,
@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn entries_that_a_node_would_reject_are_found_first() {
         let node = LimitsView { max_value_bytes: 10, max_siblings: 3, max_siblings_bytes: 25 };
-        let limits = Limits::new(node, OffsetDateTime::UNIX_EPOCH);
+        let limits = Limits::new(node, DateTime::UNIX_EPOCH);
         let versions = |count, text: &str| vec![json!({"text": text}); count];
         for (fields, why) in [
             (json!({"text": "", "expires": "1979-12-29T00:00:00Z"}), None),

@@ -2,8 +2,6 @@
 
 use anyhow::Context as _;
 
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tokio::time::Instant;
 
 use super::check::Limits;
@@ -14,6 +12,7 @@ use starling_admin::supported::read_supported;
 use starling_admin::words::span;
 use starling_api::cluster::{ClusterView, NodeView};
 use starling_types::NodeId;
+use starling_types::dates;
 
 pub struct Cluster {
     pub cluster_id: String,
@@ -28,8 +27,7 @@ impl Cluster {
         let response = client.send_again(|| client.request("GET", "/v1/cluster")).await?;
         let ClusterView { cluster_id, limits, time, nodes, .. } =
             read_supported(&json(&response)?)?;
-        let time =
-            OffsetDateTime::parse(&time, &Rfc3339).context("the node's time can't be read")?;
+        let time = dates::parse(&time).context("the node's time can't be read")?;
         let clock = NodeClock::of_response(time, asked.elapsed(), &client.progress);
         let mut limits = Limits::new(limits, clock.now());
         for (node, seconds) in nodes.iter().filter_map(wrong_clock) {

@@ -1,8 +1,6 @@
 //! Gives a row or a JSON object its key and its expiry date.
 
 use anyhow::{Context as _, bail, ensure};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::options::About;
 use super::place::Place;
@@ -10,12 +8,13 @@ use super::reading::FoundEntry;
 use super::short;
 use starling_admin::dump::Entry;
 use starling_admin::errors::WrongUsage;
+use starling_types::dates;
 
 /// Joins the parts of a key that is built from several columns or fields.
 pub(super) const KEY_SEPARATOR: &str = "/";
 
 /// The years 2001 to 5138. Smaller numbers may be durations, and larger ones milliseconds.
-const EPOCH_SECONDS: std::ops::Range<i64> = 1_000_000_000..100_000_000_000;
+const EPOCH_SECONDS: std::ops::Range<u64> = 1_000_000_000..100_000_000_000;
 
 /// The width of the numbers in one part of the key.
 #[derive(Clone, Debug)]
@@ -112,19 +111,19 @@ fn padded(part: &str, digits: usize) -> anyhow::Result<String> {
 
 /// Converts seconds since 1970 to RFC 3339, which passes unchanged.
 fn expiry_date(text: &str) -> anyhow::Result<String> {
-    if OffsetDateTime::parse(text, &Rfc3339).is_ok() {
+    if dates::parse(text).is_ok() {
         return Ok(text.to_owned());
     }
     // cqlsh writes the zone without a colon.
     if let Some((time, minutes)) = text.split_at_checked(text.len().saturating_sub(2))
-        && let Ok(date) = OffsetDateTime::parse(&format!("{time}:{minutes}"), &Rfc3339)
+        && let Ok(date) = dates::parse(&format!("{time}:{minutes}"))
     {
-        return Ok(date.format(&Rfc3339)?);
+        return Ok(dates::shortest_rfc3339(date));
     }
     let number = KeyNumber::parse(text).filter(|it| !it.is_negative);
     match number.and_then(|it| it.whole.parse().ok()) {
         Some(seconds) if EPOCH_SECONDS.contains(&seconds) => {
-            Ok(OffsetDateTime::from_unix_timestamp(seconds)?.format(&Rfc3339)?)
+            Ok(dates::short_rfc3339(seconds * 1_000))
         }
         _ => bail!(
             "--expires can't read {:?}. It takes seconds since 1970 (not milliseconds or a duration), a time with its \

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use anyhow::{anyhow, bail};
-use time::OffsetDateTime;
+use chrono::{DateTime, Utc};
 
 use super::batches::Batch;
 use super::newer::parse;
@@ -191,7 +191,7 @@ impl KeyInBucket {
 
 impl PresentKey {
     /// The date of the latest write. A restored or imported value counts with its original date.
-    fn modified(&self) -> anyhow::Result<Option<OffsetDateTime>> {
+    fn modified(&self) -> anyhow::Result<Option<DateTime<Utc>>> {
         let dates =
             self.versions.iter().map(|it| parse(it.written.as_ref().unwrap_or(&it.modified)));
         Ok(dates.collect::<anyhow::Result<Vec<_>>>()?.into_iter().max())

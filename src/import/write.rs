@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use chrono::{DateTime, TimeDelta, Utc};
 use serde::Serialize;
 use starling_client::Request;
-use time::OffsetDateTime;
 
 use super::place::Place;
 use super::reading::FoundEntry;
@@ -36,7 +36,7 @@ pub(super) struct Write {
     /// Computed once, so that retries are identical.
     ttl: Option<String>,
     /// When its entry was modified, if the entry says so.
-    pub(super) modified: Option<OffsetDateTime>,
+    pub(super) modified: Option<DateTime<Utc>>,
     pub(super) condition: Option<WriteCondition>,
     /// Whether a failed try may have been applied.
     pub(super) is_in_doubt: bool,
@@ -80,7 +80,7 @@ impl Write {
     pub(super) fn all_of(
         found: FoundEntry,
         number: u64,
-        now: OffsetDateTime,
+        now: DateTime<Utc>,
     ) -> anyhow::Result<VecDeque<Self>> {
         let FoundEntry { entry, place, .. } = found;
         let key = entry.name()?;
@@ -152,7 +152,7 @@ impl Write {
             |text: &Option<String>| text.as_deref().map(super::newer::parse).transpose().ok();
         // Allow some difference, because the node recomputes the expiry from the remaining ttl.
         let is_same_end = match (date(&version.expires), date(&found.expires)) {
-            (Some(Some(one)), Some(Some(other))) => (one - other).abs() < time::Duration::MINUTE,
+            (Some(Some(one)), Some(Some(other))) => (one - other).abs() < TimeDelta::minutes(1),
             (one, other) => one == Some(None) && other == Some(None),
         };
         if found.deleted {
@@ -171,7 +171,7 @@ impl Write {
     pub(super) fn outlasts(&self, found: &Sibling) -> bool {
         let [own, stored] = [&self.version.expires, &found.expires]
             .map(|date| super::newer::parse(date.as_ref()?).ok());
-        own.zip(stored).is_some_and(|(own, stored)| own - stored > time::Duration::SECOND)
+        own.zip(stored).is_some_and(|(own, stored)| own - stored > TimeDelta::seconds(1))
     }
 
     pub(super) fn quoted_key(&self) -> String {

@@ -1,8 +1,5 @@
 //! The API types that describe a node and the cluster.
 
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
-
 pub use starling_api::buckets::{
     BucketView, DroppingView, GroupMemberView, GroupView, LevelView, MemberRole,
 };
@@ -24,15 +21,6 @@ pub enum Readiness {
     Ready,
     /// Holds the reason.
     NotReady(String),
-}
-
-/// Formats a timestamp in RFC 3339, to the millisecond.
-pub(super) fn rfc3339(wall_ms: u64) -> String {
-    let nanos = i128::from(wall_ms) * 1_000_000;
-    OffsetDateTime::from_unix_timestamp_nanos(nanos)
-        .ok()
-        .and_then(|time| time.format(&Rfc3339).ok())
-        .unwrap_or_else(|| "9999-12-31T23:59:59Z".into())
 }
 
 /// A time, in the one unit that fits best.

@@ -135,7 +135,11 @@ fn parse_bug(name: &str) -> Result<PlantedBug, String> {
             .into_iter()
             .chain(PlantedBug::OF_CHANGES)
             .chain(PlantedBug::OF_DOCUMENTS)
-            .chain([PlantedBug::UndoNeverYields, PlantedBug::TouchRanksAsNew, PlantedBug::HandoverNotAwaited])
+            .chain([
+                PlantedBug::UndoNeverYields,
+                PlantedBug::TouchRanksAsNew,
+                PlantedBug::HandoverNotAwaited,
+            ])
             .chain([PlantedBug::RoundSharesProbe, PlantedBug::ClockNotOutvoted])
             .chain(PlantedBug::OF_INDEXES)
             .chain(PlantedBug::OF_UNIQUE_INDEXES)

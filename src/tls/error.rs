@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
+use chrono::DateTime;
 use rustls::CertificateError;
-use time::OffsetDateTime;
 
 use super::source::{Instead, Source, Which};
 use starling_types::NodeId;
@@ -125,6 +125,6 @@ impl Flaw {
 
 /// Formats seconds since 1970 as a date, such as `2026-12-20`.
 pub(super) fn day(seconds: i64) -> String {
-    let time = OffsetDateTime::from_unix_timestamp(seconds);
-    time.map_or_else(|_| "a date out of range".into(), |time| time.date().to_string())
+    let time = DateTime::from_timestamp_secs(seconds);
+    time.map_or_else(|| "a date out of range".into(), |time| time.date_naive().to_string())
 }

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -10,7 +11,6 @@ use rcgen::{
 };
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use time::{Duration, OffsetDateTime};
 
 use super::error::TlsError;
 use super::files::{certificates, without_mark};
@@ -20,7 +20,7 @@ use super::subject::{Kind, Subject};
 use starling_types::Serial;
 
 /// Certificates are backdated by this much, to allow for clock skew.
-const LEEWAY: Duration = Duration::hours(1);
+const LEEWAY: Duration = Duration::from_hours(1);
 
 /// Every node certificate includes these addresses.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -110,12 +110,11 @@ fn params(days: u32) -> Result<(Serial, CertificateParams), TlsError> {
     provider().secure_random.fill(&mut number).map_err(|_| not_issued("can't get random bytes"))?;
     // Make the number positive, and give it a fixed length.
     number[0] = number[0] & 0x7f | 0x40;
-    let now = OffsetDateTime::from_unix_timestamp(UnixTime::now().as_secs().cast_signed());
-    let now = now.map_err(not_issued)?;
+    let now = UNIX_EPOCH + Duration::from_secs(UnixTime::now().as_secs());
     let mut params = CertificateParams::default();
     params.serial_number = Some(SerialNumber::from_slice(&number));
-    params.not_before = now - LEEWAY;
-    params.not_after = now + Duration::days(days.into());
+    params.not_before = (now - LEEWAY).into();
+    params.not_after = (now + Duration::from_hours(24 * u64::from(days))).into();
     Ok((Serial::from_bytes(&number), params))
 }
 
@@ -160,8 +159,8 @@ impl Authority {
         let Wanted { kind, name, addresses, days } = wanted;
         let key = SubjectPublicKeyInfo::from_der(public_key).map_err(not_issued)?;
         let (serial, mut params) = params(*days)?;
-        let end = OffsetDateTime::from_unix_timestamp(self.not_after).map_err(not_issued)?;
-        params.not_after = params.not_after.min(end);
+        let end = UNIX_EPOCH + Duration::from_secs(self.not_after.try_into().map_err(not_issued)?);
+        params.not_after = params.not_after.min(end.into());
         params.distinguished_name = common_name(name);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];

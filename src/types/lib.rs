@@ -6,6 +6,7 @@
 
 mod access;
 mod certificate;
+pub mod dates;
 pub mod duration;
 mod ids;
 mod key;

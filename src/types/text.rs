@@ -57,14 +57,6 @@ pub fn decode_hex<const N: usize>(digits: &str) -> Option<[u8; N]> {
     is_read.then_some(bytes)
 }
 
-/// Fills `place` with the last decimal digits of `number`, padded with leading zeros.
-pub fn fill_digits(place: &mut [u8], mut number: u32) {
-    for digit in place.iter_mut().rev() {
-        *digit = b'0' + (number % 10) as u8;
-        number /= 10;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use base64::Engine as _;
@@ -77,11 +69,6 @@ mod tests {
         for number in [0, 1, 0xab, u128::MAX, 0x0123_4567_89ab_cdef_0f1e_2d3c_4b5a_6978] {
             assert_eq!(Hex::new(number).last(32), format!("{number:032x}"));
             assert_eq!(Hex::new(number).last(16), format!("{:016x}", number as u64));
-        }
-        for number in [0, 7, 42, 9_999] {
-            let mut place = *b"----";
-            fill_digits(&mut place, number);
-            assert_eq!(place, *format!("{number:04}").as_bytes());
         }
     }
 

@@ -3,22 +3,21 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use chrono::Utc;
 use serde_json::{Value, json};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::cluster::Cluster;
 use crate::http::Request;
 use crate::shell::NodeShell;
+use starling_types::dates;
 
 /// The days that each key of a bucket has left, rounded.
 async fn days_left(shell: &NodeShell, bucket: &str) -> Value {
     let page = shell.cluster.ask(0, Request::get(format!("/v1/keys/{bucket}"))).await;
     let mut days = BTreeMap::new();
     for key in page.expect(200).json()["keys"].as_array().unwrap() {
-        let expires =
-            key["expires"].as_str().map(|it| OffsetDateTime::parse(it, &Rfc3339).unwrap());
-        let left = expires.map(|it| ((it - OffsetDateTime::now_utc()).whole_hours() + 12) / 24);
+        let expires = key["expires"].as_str().map(|it| dates::parse(it).unwrap());
+        let left = expires.map(|it| ((it - Utc::now()).num_hours() + 12) / 24);
         days.insert(key["key"].as_str().unwrap().to_owned(), left);
     }
     json!(days)

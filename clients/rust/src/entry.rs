@@ -6,10 +6,9 @@ use std::time::{Duration, SystemTime};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
+use chrono::DateTime;
 use http::{HeaderName, HeaderValue, StatusCode};
 use serde::{Deserialize, Deserializer};
-use time::OffsetDateTime;
-use time::format_description::well_known::{Rfc2822, Rfc3339};
 
 use crate::content::{Content, META_PREFIX};
 use crate::{Answer, Counters, Error, Key};
@@ -253,8 +252,8 @@ fn null_as_empty<'de, D: Deserializer<'de>>(
 }
 
 fn parse_date(text: &str) -> Option<SystemTime> {
-    OffsetDateTime::parse(text, &Rfc3339)
-        .or_else(|_| OffsetDateTime::parse(text, &Rfc2822))
+    DateTime::parse_from_rfc3339(text)
+        .or_else(|_| DateTime::parse_from_rfc2822(text))
         .ok()
         .map(SystemTime::from)
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use chrono::{DateTime, TimeDelta, Utc};
 use tokio::time::Instant;
 
 use starling_admin::node_clock::NodeClock;
 use starling_admin::progress::Progress;
 use starling_api::cluster::ClusterView;
+use starling_types::dates;
 
 /// Clocks that are closer count as equal.
 const MARGIN: Duration = Duration::from_millis(100);
@@ -22,15 +22,14 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(30);
 /// The time in a response of `GET /v1/cluster`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReportedTime {
-    time: OffsetDateTime,
+    time: DateTime<Utc>,
     asked: Instant,
 }
 
 impl ReportedTime {
     /// Corrects the time if the view says how far the node's clock is from the others.
     pub(super) fn of(view: &ClusterView, asked: Instant) -> anyhow::Result<Self> {
-        let time =
-            OffsetDateTime::parse(&view.time, &Rfc3339).context("the node's time can't be read")?;
+        let time = dates::parse(&view.time).context("the node's time can't be read")?;
         let own = view.nodes.iter().find(|node| node.id == view.this_node);
         // A node that the others outvote reports their time already.
         let is_corrected = view.nodes.len() > 2;
@@ -38,7 +37,7 @@ impl ReportedTime {
             .and_then(|node| node.status.as_ref()?.clock_ahead_ms)
             .filter(|_| !is_corrected)
             .unwrap_or_default();
-        Ok(Self { time: time - time::Duration::milliseconds(ahead_ms), asked })
+        Ok(Self { time: time - TimeDelta::milliseconds(ahead_ms), asked })
     }
 
     /// Whether a clock has shown this time since the request began.
@@ -92,8 +91,8 @@ mod tests {
 
     use super::*;
 
-    fn view_at(time: OffsetDateTime, states: &[&str], noticed_ms: Option<i64>) -> ClusterView {
-        let time = time.format(&Rfc3339).unwrap();
+    fn view_at(time: DateTime<Utc>, states: &[&str], noticed_ms: Option<i64>) -> ClusterView {
+        let time = dates::shortest_rfc3339(time);
         let mut view = ClusterView { time, ..crate::tests::cluster_view(states) };
         let status = json!({
             "age_seconds": 0, "started": "", "disk_bytes": 0, "takes_writes": true, "incomplete_partitions": 0, "damaged_keys": 0,
@@ -106,13 +105,13 @@ mod tests {
     }
 
     fn hour_ahead(noticed_ms: Option<i64>) -> ReportedTime {
-        let view = view_at(OffsetDateTime::now_utc() + time::Duration::HOUR, &["up"], noticed_ms);
+        let view = view_at(Utc::now() + TimeDelta::hours(1), &["up"], noticed_ms);
         ReportedTime::of(&view, Instant::now()).unwrap()
     }
 
     #[test]
     fn the_time_of_an_outvoted_node_is_not_corrected_twice() {
-        let time = OffsetDateTime::UNIX_EPOCH + time::Duration::HOUR;
+        let time = DateTime::UNIX_EPOCH + TimeDelta::hours(1);
         let view = view_at(time, &["up"; 3], Some(4_000));
         assert_eq!(ReportedTime::of(&view, Instant::now()).unwrap().time, time);
     }
@@ -125,10 +124,7 @@ mod tests {
         );
         for (noticed_ms, is_adopted) in [(None, false), (Some(3_600_000), false), (None, true)] {
             clock.compare(hour_ahead(noticed_ms));
-            assert_eq!(
-                (clock.get().now() - OffsetDateTime::now_utc()).whole_minutes() > 30,
-                is_adopted
-            );
+            assert_eq!((clock.get().now() - Utc::now()).num_minutes() > 30, is_adopted);
             tokio::time::advance(NOTICED_WITHIN).await;
         }
     }

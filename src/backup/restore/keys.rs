@@ -9,7 +9,6 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
 use crate::contents::BackupContents;
-use crate::naming::{rfc3339, rfc3339_with_ms};
 use starling_admin::dump::Entry;
 use starling_admin::errors::in_one_line;
 use starling_admin::note;
@@ -17,6 +16,7 @@ use starling_admin::progress::{Meter, Progress};
 use starling_api::batch::KeyName;
 use starling_import::{FoundEntry, Limits};
 use starling_server::backup::merged::Version;
+use starling_types::dates;
 use starling_types::{Bucket, Key};
 
 /// Hands entries to the writer. It bounds their size in memory, and the channel bounds their number.
@@ -85,8 +85,8 @@ pub(super) fn send_keys(
 fn entry_of(key: &Key, versions: &[Version]) -> Entry {
     let version = |version: &Version| {
         let mut entry = Entry {
-            modified: Some(rfc3339_with_ms(version.stamp().wall_ms())),
-            expires: version.expires_ms().map(rfc3339),
+            modified: Some(dates::rfc3339(version.stamp().wall_ms())),
+            expires: version.expires_ms().map(dates::short_rfc3339),
             ..Entry::default()
         };
         if let Some(value) = version.value() {

@@ -5,9 +5,9 @@ use std::ops::RangeInclusive;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use chrono::DateTime;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use time::OffsetDateTime;
 
 use super::window::WindowKey;
 use crate::fields::{ChangedFields, FieldUndo, MOST_NAMED, ThreeValues, is_object};
@@ -162,9 +162,8 @@ fn has_same_labels(one: &Entry, other: &Entry) -> bool {
 
 /// Whether a version equals an earlier one, with an expiry date that is later by a number of ms in `drift`.
 fn is_same_version(earlier: &Entry, later: &Entry, drift: &RangeInclusive<i128>) -> bool {
-    let [end, later_end] = [earlier, later].map(|it| {
-        i128::from(it.left_ms(OffsetDateTime::UNIX_EPOCH).ok().flatten().unwrap_or(u64::MAX))
-    });
+    let [end, later_end] = [earlier, later]
+        .map(|it| i128::from(it.left_ms(DateTime::UNIX_EPOCH).ok().flatten().unwrap_or(u64::MAX)));
     earlier.value == later.value
         && has_same_labels(earlier, later)
         && drift.contains(&(later_end - end))

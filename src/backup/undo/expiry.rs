@@ -1,10 +1,8 @@
 //! Tells the expiry of a sibling from a client's write. Both change a key's ETag.
 
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
-
 use crate::history::file::KeyState;
 use starling_admin::dump::Entry;
+use starling_types::dates;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SiblingExpiry {
@@ -47,9 +45,8 @@ impl SiblingExpiry {
     }
 
     fn precedes_to(self, version: &Entry) -> bool {
-        let date =
-            version.modified.as_ref().and_then(|it| OffsetDateTime::parse(it, &Rfc3339).ok());
-        date.is_some_and(|it| it.unix_timestamp_nanos() / 1_000_000 < self.to_ms.into())
+        let date = version.modified.as_ref().and_then(|it| dates::parse(it).ok());
+        date.is_some_and(|it| dates::ms_of(it) < self.to_ms)
     }
 }
 

@@ -6,11 +6,12 @@ use base64::engine::general_purpose::STANDARD;
 use super::decision::{KeyAction, KeyPlan, UndoRules};
 use super::window::WindowKey;
 use crate::history::file::KeyState;
-use crate::naming::{now_ms, rfc3339};
+use crate::naming::now_ms;
 use starling_admin::dump::Entry;
 use starling_admin::node_clock::NodeClock;
 use starling_api::cluster::LimitsView;
 use starling_import::Limits;
+use starling_types::dates;
 use starling_types::{Bucket, Key};
 
 const UNLIMITED: LimitsView =
@@ -24,7 +25,7 @@ fn value(text: &str) -> Entry {
 
 fn expiring(text: &str, in_seconds: i64) -> Entry {
     Entry {
-        expires: Some(rfc3339(now_ms().saturating_add_signed(in_seconds * 1_000))),
+        expires: Some(dates::short_rfc3339(now_ms().saturating_add_signed(in_seconds * 1_000))),
         ..value(text)
     }
 }
@@ -121,7 +122,7 @@ fn half_written_siblings_are_completed_but_resolved_ones_stay() {
         decide([Some(&both), None, Some(&value("a"))], &[], |_| ()),
         (KeyAction::PutBack, false)
     );
-    let resolved = Entry { modified: Some(rfc3339(now_ms())), ..value("a") };
+    let resolved = Entry { modified: Some(dates::short_rfc3339(now_ms())), ..value("a") };
     assert_eq!(decide([Some(&both), None, Some(&resolved)], &[], |_| ()), SKIPPED);
 }
 

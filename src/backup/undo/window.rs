@@ -7,9 +7,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::ensure;
+use chrono::DateTime;
 use futures_util::TryStreamExt;
 use http::StatusCode;
-use time::OffsetDateTime;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
@@ -75,7 +75,7 @@ fn expiry_ms(state: &[u8]) -> Option<u64> {
     memchr::memmem::find(state, b"\"expires\"")?;
     let entry = KeyState::decode(state).ok()??.entry;
     let mut values = entry.all_versions().iter().filter(|version| version.has_value());
-    values.try_fold(0, |last, it| Some(it.left_ms(OffsetDateTime::UNIX_EPOCH).ok()??.max(last)))
+    values.try_fold(0, |last, it| Some(it.left_ms(DateTime::UNIX_EPOCH).ok()??.max(last)))
 }
 
 impl Window {

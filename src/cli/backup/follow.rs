@@ -11,7 +11,8 @@ use crate::exit::Outcome;
 use crate::output::{self, tell};
 use starling_backup::follow::{Event, FollowOptions, follow};
 use starling_backup::history::times::shown_time;
-use starling_backup::naming::{now_ms, rfc3339_with_ms};
+use starling_backup::naming::now_ms;
+use starling_types::dates;
 use starling_types::{Bucket, Ttl};
 
 #[derive(Args, Debug)]
@@ -63,7 +64,7 @@ pub(super) async fn run(args: FollowHistoryArgs) -> anyhow::Result<Outcome> {
 }
 
 fn log_as_json(Event { name, bucket, message }: Event<'_>) {
-    let line = json!({"time": rfc3339_with_ms(now_ms()), "event": name, "bucket": bucket, "message": message});
+    let line = json!({"time": dates::rfc3339(now_ms()), "event": name, "bucket": bucket, "message": message});
     // The history matters more than its log.
     drop(output::write_line(&line.to_string()));
 }

@@ -19,7 +19,7 @@ use starling_admin::errors::WrongUsage;
 use starling_backup::fields::{ChangedFields, field_at, is_object};
 use starling_backup::history::key::LastingState;
 use starling_backup::history::times::shown_time;
-use starling_backup::naming::rfc3339_with_ms;
+use starling_types::dates;
 use starling_types::{Bucket, Key};
 
 /// How many changed fields a row shows.
@@ -98,7 +98,7 @@ impl Printer {
         let entry = state.map(|it| Rc::unwrap_or_clone(it).entry);
         let is_first = !std::mem::replace(&mut self.has_printed, true);
         if let Some(list) = &mut self.json {
-            let (from, until) = (rfc3339_with_ms(from_ms), rfc3339_with_ms(until_ms));
+            let (from, until) = (dates::rfc3339(from_ms), dates::rfc3339(until_ms));
             return list.push(&StateView { from, until, entry: entry.map(readable).transpose()? });
         }
         let (from, until) = (shown_time(from_ms), shown_time(until_ms));

@@ -12,8 +12,9 @@ use starling_backup::documents::Completion;
 use starling_backup::history::names::TimeSpan;
 use starling_backup::history::overview::{self, HistorySummary};
 use starling_backup::history::times::shown_time;
-use starling_backup::naming::{rfc3339, rfc3339_with_ms, short_cluster, state};
+use starling_backup::naming::{short_cluster, state};
 use starling_backup::order::StoredBackup;
+use starling_types::dates;
 
 #[derive(Args, Debug)]
 pub(crate) struct ListBackupsArgs {
@@ -91,8 +92,8 @@ pub(super) fn describe(name: &str, completion: &Completion) -> Value {
     json!({
         "name": name,
         "state": state(plan),
-        "begun": rfc3339(plan.begun_ms),
-        "finished": rfc3339(*finished_ms),
+        "begun": dates::short_rfc3339(plan.begun_ms),
+        "finished": dates::short_rfc3339(*finished_ms),
         "cluster_id": plan.cluster_id,
         "by_recorder": plan.by_recorder,
         "nodes": plan.nodes.keys().collect::<Vec<_>>(),
@@ -132,10 +133,10 @@ fn render_histories(all: &[HistorySummary<'_>]) -> String {
 
 /// The history as `--json` shows it.
 pub(super) fn describe_history(summary: &HistorySummary<'_>) -> Value {
-    let gap = |gap: TimeSpan| json!({"from": rfc3339_with_ms(gap.from_ms), "until": rfc3339_with_ms(gap.until_ms)});
+    let gap = |gap: TimeSpan| json!({"from": dates::rfc3339(gap.from_ms), "until": dates::rfc3339(gap.until_ms)});
     json!({
         "bucket": summary.history.bucket, "cluster_id": summary.history.cluster, "state": summary.state(),
-        "earliest": summary.earliest_ms().map(rfc3339_with_ms), "latest": summary.latest_ms().map(rfc3339_with_ms),
+        "earliest": summary.earliest_ms().map(dates::rfc3339), "latest": summary.latest_ms().map(dates::rfc3339),
         "gaps": summary.gaps().map(gap).collect::<Vec<_>>(), "missing": summary.missing, "files": summary.files, "bytes": summary.bytes,
     })
 }

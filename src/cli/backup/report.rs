@@ -11,10 +11,10 @@ use crate::output::{self, tell};
 use starling_admin::client::Client;
 use starling_admin::words::counted;
 use starling_backup::history::file::Mark;
-use starling_backup::naming::rfc3339_with_ms;
 use starling_backup::restore::{RestoreEnd, RestoreOptions, Restored, RestoredKeys};
 use starling_import::check_doubt;
 use starling_types::Bucket;
+use starling_types::dates;
 
 /// The exit code if buckets or keys were left out.
 pub(super) const LEFT_OUT: u8 = 4;
@@ -123,7 +123,7 @@ fn check(args: &RestoreOptions, end: &RestoreEnd) -> anyhow::Result<()> {
 }
 
 fn times_of(moments: &BTreeMap<Bucket, Mark>) -> BTreeMap<&Bucket, Value> {
-    let times = |mark: &Mark| json!({"begun": rfc3339_with_ms(mark.begun_ms), "ended": rfc3339_with_ms(mark.ended_ms)});
+    let times = |mark: &Mark| json!({"begun": dates::rfc3339(mark.begun_ms), "ended": dates::rfc3339(mark.ended_ms)});
     moments.iter().map(|(bucket, mark)| (bucket, times(mark))).collect()
 }
 

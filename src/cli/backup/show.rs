@@ -11,9 +11,10 @@ use crate::exit::Outcome;
 use crate::key_output::KeyOutput;
 use crate::output;
 use crate::table::{Align, Table};
-use starling_backup::naming::{introduce, rfc3339, state};
+use starling_backup::naming::{introduce, state};
 use starling_backup::properties;
 use starling_backup::show::{SavedBucket, count_keys};
+use starling_types::dates;
 use starling_types::{Bucket, Key};
 
 #[derive(Args, Debug)]
@@ -44,7 +45,7 @@ pub(super) async fn run(args: ShowBackupArgs) -> anyhow::Result<Outcome> {
     let (plan, buckets) = count_keys(&target, &backup, &args.part.into(), found).await?;
     if args.json {
         output::write_json(&json!({
-            "name": backup.name, "state": state(&plan), "begun": rfc3339(plan.begun_ms),
+            "name": backup.name, "state": state(&plan), "begun": dates::short_rfc3339(plan.begun_ms),
             "cluster_id": plan.cluster_id, "buckets": buckets
         }))?;
     } else if !args.keys {

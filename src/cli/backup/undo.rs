@@ -21,10 +21,10 @@ use starling_admin::words::counted;
 use starling_api::batch::KeyName;
 use starling_backup::fields::ThreeValues;
 use starling_backup::history::times::{TimeArg, shown_time};
-use starling_backup::naming::rfc3339_with_ms;
 use starling_backup::undo::{
     Difference, UndoCounts, UndoEnd, UndoFinding, UndoOptions, UndoReport, Undone, undo,
 };
+use starling_types::dates;
 use starling_types::{Bucket, Key};
 
 /// The exit code if keys or fields were skipped.
@@ -123,7 +123,7 @@ impl UndoArgs {
         let counts = report.counts;
         let command = confirming(std::env::args_os(), &shown_time(times[0]), &shown_time(times[1]));
         let command = (!self.yes && counts.writes() > 0 && obstacle.is_none()).then_some(command);
-        let [from, to] = times.map(rfc3339_with_ms);
+        let [from, to] = times.map(dates::rfc3339);
         let head = json!({"bucket": self.bucket, "from": from, "to": to, "command": command, "obstacle": obstacle});
         print(report, self.json.then_some(head), is_written)?;
         match obstacle {

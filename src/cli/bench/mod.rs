@@ -10,9 +10,8 @@ mod summary;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use chrono::Utc;
 use serde_json::{Map, Value};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -30,6 +29,7 @@ use starling_load::request::SEPARATOR;
 use starling_load::run::Measured;
 use starling_load::{Plan, Report, run as drive};
 use starling_types::Bucket;
+use starling_types::dates;
 
 pub(super) async fn run(args: BenchArgs) -> anyhow::Result<Outcome> {
     if let Some([old, new]) = args.compared() {
@@ -65,14 +65,14 @@ pub(super) async fn run(args: BenchArgs) -> anyhow::Result<Outcome> {
     if stop.is_cancelled() {
         return Ok(Outcome::Interrupted);
     }
-    let begun = OffsetDateTime::now_utc() + plan.warm_up;
+    let begun = Utc::now() + plan.warm_up;
     let settings = args.settings(&plan);
     let live = Live::new("measuring", &plan, 1);
     let measured = block(plan.clone(), &stop, live, files.histograms.take()).await;
     let Some(measured) = unless_stopped(measured, &stop)? else {
         return Ok(Outcome::Interrupted);
     };
-    let report = Report::of(&measured, begun.format(&Rfc3339)?, settings);
+    let report = Report::of(&measured, dates::shortest_rfc3339(begun), settings);
     if stop.is_cancelled() && report.total.count == 0 {
         return Ok(Outcome::Interrupted);
     }

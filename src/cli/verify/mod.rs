@@ -11,12 +11,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
+use chrono::Utc;
 use clap::Args;
 use futures_util::future::join_all;
 use indicatif::{ProgressBar, ProgressStyle};
 use rand::TryRng as _;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::chart;
@@ -29,6 +28,7 @@ use starling_admin::errors::{WrongUsage, in_one_line};
 use starling_admin::private;
 use starling_admin::scheme::{SchemeRule, has_tls};
 use starling_api::cluster::ClusterView;
+use starling_types::dates;
 use starling_types::{Bucket, Ttl};
 use starling_verify::report::Verdict;
 use starling_verify::{History, Nodes, Plan, Progress, Report, judge};
@@ -212,7 +212,7 @@ fn plan(args: &VerifyArgs) -> anyhow::Result<Plan> {
         rate: args.rate,
         value_bytes: args.value_bytes as usize,
         reads_at_one: args.consistency.eq_ignore_ascii_case("one"),
-        now: OffsetDateTime::now_utc().unix_timestamp().unsigned_abs(),
+        now: Utc::now().timestamp().unsigned_abs(),
         seed,
     })
 }
@@ -303,8 +303,7 @@ async fn show(bar: &ProgressBar, progress: &Progress) -> std::convert::Infallibl
 }
 
 fn draw(history: &History, report: &Report) -> anyhow::Result<String> {
-    let begun =
-        OffsetDateTime::from_unix_timestamp(history.run.begun.try_into()?)?.format(&Rfc3339)?;
+    let begun = dates::short_rfc3339(history.run.begun.saturating_mul(1_000));
     let (points, text) = (timeline::points(history)?, text::render(report));
     chart::render(&chart::Page {
         title: "starling verify",

@@ -21,13 +21,13 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use http_body::{Frame, SizeHint};
 use httpdate::HttpDate;
 use serde::Serialize;
-use time::OffsetDateTime;
 
 use crate::message::headers;
 use starling_node::memory::{SMALL_BYTES, Share};
 use starling_node::operation::{Acks, EtagSet, ReadFreshness};
 use starling_protocol::causality::Dot;
-use starling_types::text::{BASE64, Hex, fill_digits};
+use starling_types::dates::LAST_MS;
+use starling_types::text::{BASE64, Hex};
 
 /// A response of the API.
 pub(crate) type Answer = http::Response<Payload>;
@@ -356,39 +356,10 @@ pub(crate) fn etag_text(set: EtagSet, form: &str) -> String {
     ["\"", Hex::new(set.0).last(32), form, "\""].concat()
 }
 
-/// The end of the year 9999, in milliseconds since 1970. Later times can't be formatted.
-const LAST_MS: u64 = 253_402_300_799_999;
-
-/// The date of a moment; `None` beyond the year 9999.
-fn moment(wall_ms: u64) -> Option<OffsetDateTime> {
-    let seconds = i64::try_from(wall_ms / 1_000).ok().filter(|_| wall_ms <= LAST_MS)?;
-    let at = OffsetDateTime::from_unix_timestamp(seconds).ok()?;
-    at.replace_millisecond((wall_ms % 1_000) as u16).ok()
-}
-
 /// `Last-Modified`: an IMF-fixdate (RFC 9110, section 5.6.7).
 pub(crate) fn http_date(wall_ms: u64) -> Option<HeaderValue> {
     let date = || HttpDate::from(UNIX_EPOCH + Duration::from_millis(wall_ms));
     (wall_ms <= LAST_MS).then(|| date().to_string().try_into().expect("a date is ASCII"))
-}
-
-/// Formats a time as RFC 3339 with milliseconds, clamped to the end of the year 9999.
-pub(crate) fn rfc3339(wall_ms: u64) -> String {
-    let at = moment(wall_ms.min(LAST_MS)).expect("not beyond the year 9999");
-    let (hour, minute, second, milli) = at.to_hms_milli();
-    let mut text = *b"0000-00-00T00:00:00.000Z";
-    for (place, number) in [
-        (0..4, at.year() as u32),
-        (5..7, u8::from(at.month()).into()),
-        (8..10, at.day().into()),
-        (11..13, hour.into()),
-        (14..16, minute.into()),
-        (17..19, second.into()),
-        (20..23, milli.into()),
-    ] {
-        fill_digits(&mut text[place], number);
-    }
-    str::from_utf8(&text).expect("digits are ASCII").into()
 }
 
 #[cfg(test)]
@@ -399,12 +370,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_format_as_http_dates_and_rfc_3339() {
+    fn times_format_as_http_dates() {
         let ms = 784_111_777_042;
         assert_eq!(http_date(ms).expect("in range"), "Sun, 06 Nov 1994 08:49:37 GMT");
-        assert_eq!(rfc3339(ms), "1994-11-06T08:49:37.042Z");
         assert_eq!(http_date(u64::MAX), None);
-        assert_eq!(rfc3339(u64::MAX), "9999-12-31T23:59:59.999Z");
     }
 
     fn sent(mut payload: Payload) -> Vec<Bytes> {

@@ -143,15 +143,9 @@ pub(super) fn only_line(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
     lines.next().filter(|_| lines.next().is_none())?.to_str().ok()
 }
 
-/// Parses any of the three HTTP date formats into seconds since 1970. Earlier dates give 0.
+/// Parses any of the three HTTP date formats into seconds since 1970.
 pub(super) fn parse_date(text: &str) -> Option<u64> {
-    if let Ok(date) = httpdate::parse_http_date(text) {
-        return date.duration_since(UNIX_EPOCH).ok().map(|since| since.as_secs());
-    }
-    // The library rejects years before 1970. Validate the same date 2,000 years later, which has the same weekday.
-    let (day, year, time) = (text.get(..12)?, text.get(12..16)?, text.get(16..)?);
-    let year = year.parse::<u16>().ok().filter(|year| *year < 1970)?;
-    httpdate::parse_http_date(&format!("{day}{}{time}", year + 2_000)).ok().map(|_| 0)
+    Some(httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?.as_secs())
 }
 
 /// The conditions of a read: `If-Match`, `If-None-Match`.
@@ -324,9 +318,6 @@ mod tests {
         let usual = "Sun, 06 Nov 1994 08:49:37 GMT";
         for form in [usual, "Sunday, 06-Nov-94 08:49:37 GMT", "Sun Nov  6 08:49:37 1994"] {
             assert_eq!(date(&[form], false), Some(784_111_777), "{form}");
-        }
-        for early in ["Mon, 01 Jan 0001 00:00:00 GMT", "Wed, 31 Dec 1969 23:59:59 GMT"] {
-            assert_eq!(date(&[early], false), Some(0), "{early}");
         }
         assert_eq!(date(&[usual], true), None);
         assert_eq!(date(&[usual, usual], false), None);

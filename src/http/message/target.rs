@@ -89,20 +89,10 @@ pub fn percent_decode(text: &[u8]) -> Option<Cow<'_, [u8]>> {
     if memchr::memchr(b'%', text).is_none() {
         return Some(Cow::Borrowed(text));
     }
-    let mut out = Vec::with_capacity(text.len());
-    let mut left = text;
-    while let Some(at) = memchr::memchr(b'%', left) {
-        let [high, low] = *left.get(at + 1..at + 3)? else { return None };
-        out.extend_from_slice(&left[..at]);
-        out.push(hex_digit(high)? << 4 | hex_digit(low)?);
-        left = &left[at + 3..];
-    }
-    out.extend_from_slice(left);
-    Some(Cow::Owned(out))
-}
-
-fn hex_digit(digit: u8) -> Option<u8> {
-    char::from(digit).to_digit(16).map(|value| value as u8)
+    let is_escape = |at| matches!(text[at..], [_, high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit());
+    memchr::memchr_iter(b'%', text)
+        .all(is_escape)
+        .then(|| percent_encoding::percent_decode(text).into())
 }
 
 #[cfg(test)]

@@ -30,9 +30,8 @@ use starling_api::log::LogView;
 use starling_api::top::TopView;
 use starling_node::memory::{PATIENCE, Share};
 use starling_node::operation::{AuditLog, Caller, KeyUse, OperationError, Service};
-use starling_node::view::NodeRole;
 use starling_tls::Credentials;
-use starling_types::{AuthMode, Bucket, KeyPath, Limit, ReplicationFactor, RequestId};
+use starling_types::{AuthMode, KeyPath, Limit, RequestId};
 
 /// The API's access to the hosting process: its metrics, its logs, and whether it is about to stop.
 pub trait Observer: Send + Sync + 'static {

@@ -7,12 +7,12 @@ use http::Method;
 
 use super::app::{App, Call};
 use super::tenants::RequestCost;
-use crate::message::answer;
 use crate::message::error::{Code, Failure};
 use starling_node::operation::{
     AuditEntry, Caller, Get, GetAnswer, KeyUse, OperationError, UseKind, Write, WriteAnswer,
 };
 use starling_protocol::causality::{Content, Shown, Version};
+use starling_types::dates;
 use starling_types::{Bucket, KeyPath};
 
 /// Reads a key, and reports it.
@@ -126,7 +126,7 @@ impl Drop for BegunWrite<'_> {
         let Some(log) = log else { return };
         let token = self.call.caller.as_ref().map(|caller| (caller.entry.name(), caller.id));
         log.record(&AuditEntry {
-            time: &answer::rfc3339(self.app.service.wall_ms()),
+            time: &dates::rfc3339(self.app.service.wall_ms()),
             operation: match self.value_bytes {
                 None => "delete",
                 Some(_) if self.is_edit => "edit",

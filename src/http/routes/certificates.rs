@@ -17,6 +17,7 @@ use starling_node::operation::{InvitationError, TopologyError};
 use starling_node::view::{NodeState, NodeView};
 use starling_tls::Credentials;
 use starling_tls::invitation::{Claim, Invitation};
+use starling_types::dates;
 use starling_types::{InvitationId, Serial};
 
 /// The maximum number of addresses in a node's certificate.
@@ -50,7 +51,7 @@ pub(super) async fn invite(
     let view = InvitationView {
         id: id.to_string(),
         node,
-        expires: answer::rfc3339(expires_ms),
+        expires: dates::rfc3339(expires_ms),
         invitation: invitation.to_text(),
     };
     let mut answer = answer::json(&view);
@@ -104,7 +105,7 @@ pub(super) async fn redeem(
 pub(super) async fn revoked(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     let revoked = app.service.revoked()?.into_iter().map(|(serial, expires_ms)| {
-        RevokedCertificate { serial, forgotten: answer::rfc3339(expires_ms) }
+        RevokedCertificate { serial, forgotten: dates::rfc3339(expires_ms) }
     });
     Ok(answer::json(&RevokedView { revoked: revoked.collect() }))
 }

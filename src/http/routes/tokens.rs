@@ -1,8 +1,6 @@
 //! `/v1/tokens`.
 
 use http::StatusCode;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::message::answer::{self, Answer};
 use crate::message::error::{Code, Failure};
@@ -12,6 +10,7 @@ use crate::request::body::RequestBody;
 use crate::request::{audit, json};
 use starling_api::tokens::{MadeToken, TokenPatch, TokenRequest, TokenView, TokensView};
 use starling_node::operation::{Grant, LimitsPatch, NewToken, TokenEntry, TopologyError};
+use starling_types::dates;
 use starling_types::{BucketPattern, Right, TokenId, Ttl};
 
 /// `GET /v1/tokens`.
@@ -98,9 +97,9 @@ fn view(id: TokenId, entry: &TokenEntry) -> TokenView {
         name: entry.name(),
         rights: entry.grant.rights().iter().map(|right| right.to_string()).collect(),
         buckets: entry.grant.buckets().iter().map(ToString::to_string).collect(),
-        expires: entry.expires_ms.map(answer::rfc3339),
+        expires: entry.expires_ms.map(dates::rfc3339),
         certificate: entry.certificate.as_ref().map(ToString::to_string),
-        created: Some(answer::rfc3339(entry.created_ms)),
+        created: Some(dates::rfc3339(entry.created_ms)),
         limits: tenancy.limits.into(),
         prefix: tenancy.prefix.clone(),
         isolated: tenancy.is_isolated,
@@ -118,9 +117,9 @@ fn expiry(text: &str, now_ms: u64) -> Result<u64, Failure> {
             format!("expires is \"{text}\", which {why}; write it as 2027-01-31T12:00:00Z or 90d");
         Failure::new(Code::InvalidRequest, detail)
     };
-    let moment = OffsetDateTime::parse(text, &Rfc3339);
+    let moment = dates::parse(text);
     let moment = moment.map_err(|_| wrong("is not a timestamp or a duration"))?;
-    let ms = u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).unwrap_or_default();
+    let ms = dates::ms_of(moment);
     if ms > now_ms { Ok(ms) } else { Err(wrong("is in the past")) }
 }
 

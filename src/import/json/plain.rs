@@ -5,12 +5,13 @@ use std::borrow::Cow;
 use anyhow::{Context as _, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use chrono::{DateTime, Datelike};
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use uuid::Uuid;
 
 use super::fields::Fields;
+use starling_types::dates;
 
 /// The maximum nesting depth of objects and arrays.
 const MAX_DEPTH: usize = 128;
@@ -159,9 +160,10 @@ fn number(value: &RawValue) -> anyhow::Result<String> {
 fn date(value: &RawValue) -> anyhow::Result<String> {
     let fields = serde_json::from_str::<Fields<'_>>(value.get()).ok();
     let long = fields.as_ref().and_then(|fields| fields.get("$numberLong"));
-    let ms: i128 = long.map_or_else(|| Ok(value.get().to_owned()), number)?.parse()?;
-    let date = OffsetDateTime::from_unix_timestamp_nanos(ms * 1_000_000)?.format(&Rfc3339)?;
-    Ok(format!("\"{date}\""))
+    let ms: i64 = long.map_or_else(|| Ok(value.get().to_owned()), number)?.parse()?;
+    let date = DateTime::from_timestamp_millis(ms).filter(|date| (0..=9999).contains(&date.year()));
+    let date = date.context("$date is not within the years 0 to 9999")?;
+    Ok(format!("\"{}\"", dates::shortest_rfc3339(date)))
 }
 
 /// Converts a `$binary` value. This includes UUIDs, which may be keys.
@@ -174,12 +176,10 @@ fn binary(value: &RawValue) -> anyhow::Result<String> {
     }
     let Binary { base64, sub_type } = serde_json::from_str(value.get())?;
     let bytes = STANDARD.decode(base64).context("$binary is not base64")?;
-    let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    if sub_type.trim_start_matches('0') != "4" || bytes.len() != 16 {
-        return Ok(format!("\"{base64}\""));
+    match Uuid::from_slice(&bytes) {
+        Ok(uuid) if sub_type.trim_start_matches('0') == "4" => Ok(format!("\"{uuid}\"")),
+        _ => Ok(format!("\"{base64}\"")),
     }
-    let parts = [0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex[part].concat());
-    Ok(format!("\"{}\"", parts.join("-")))
 }
 
 #[cfg(test)]

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use axum::Router;
 use axum::http::{Request, StatusCode};
 use axum::response::IntoResponse;
+use chrono::DateTime;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use time::OffsetDateTime;
 use tokio::net::TcpListener;
 
 use super::*;
@@ -73,7 +73,7 @@ fn batch(entries: &[&str]) -> anyhow::Result<Batch> {
         let entry: Entry = serde_json::from_str(entry)?;
         let key = entry.name()?;
         let found = FoundEntry::new(entry, Place::Line(line), 0);
-        writes.insert(key, Write::all_of(found, line, OffsetDateTime::UNIX_EPOCH)?);
+        writes.insert(key, Write::all_of(found, line, DateTime::UNIX_EPOCH)?);
     }
     Ok(Batch { writes, ..Batch::default() })
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use super::Access;
 use crate::operation::{Caller, CallerError, Proof};
-use crate::view::rfc3339;
 use starling_protocol::bearer::BearerToken;
 use starling_protocol::cluster::{Grant, Holder, TokenEntry};
+use starling_types::dates;
 use starling_types::{CallerName, ClientCertificate, TokenId};
 
 impl Access {
@@ -36,7 +36,7 @@ impl Access {
         let caller = Caller { id, entry: Arc::clone(entry), by_certificate };
         match entry.expires_ms {
             Some(expires_ms) if entry.is_expired(self.runtime.agreed_ms()) => {
-                Err(CallerError::Expired(id, rfc3339(expires_ms)))
+                Err(CallerError::Expired(id, dates::short_rfc3339(expires_ms)))
             }
             _ => Ok(caller),
         }

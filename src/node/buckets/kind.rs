@@ -17,13 +17,13 @@ use crate::peers::Peers;
 use crate::peers::calls::PeerFailure;
 use crate::runtime::Runtime;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
-use crate::view::rfc3339;
 use starling_peer::messages::{Answer, Holdings, Refusal, Request, VnodeSet};
 use starling_protocol::cluster::groups::{
     Arrangement, Emptiness, closed, opened, refuse_moving, regrouped_by,
 };
 use starling_protocol::cluster::sites::refuse_other_kind;
 use starling_protocol::cluster::{ChangeError, ClusterState};
+use starling_types::dates;
 use starling_types::{Bucket, NodeId, RequestId, Separator, VnodeId};
 
 /// The timeout for a node to report whether it holds data of the bucket.
@@ -346,7 +346,7 @@ impl BucketKinds {
         } else if held.has_hints {
             "until its hints are delivered to the nodes that were down (see GET /v1/repair)".into()
         } else {
-            let at = rfc3339(self.runtime.clock.wall_ms() + held.grace_left_ms);
+            let at = dates::short_rfc3339(self.runtime.clock.wall_ms() + held.grace_left_ms);
             format!("until its deleted keys are purged, soon after {at}")
         };
         let advice = drop_advice(bucket);

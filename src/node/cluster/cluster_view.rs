@@ -8,7 +8,7 @@ use crate::cluster::transitions::LOOK_EVERY;
 use crate::layout::{Layout, Peer};
 use crate::view::{
     BalanceView, ClusterView, LastBackupView, LimitsView, MoveView, NodeRole, NodeState, NodeView,
-    PhaseView, PlanView, TransitionView, rfc3339,
+    PhaseView, PlanView, TransitionView,
 };
 use starling_api::cluster::PlaceView;
 use starling_peer::messages::Candidate;
@@ -16,6 +16,7 @@ use starling_peer::messages::Progress;
 use starling_protocol::cluster::{ClusterNode, ClusterState, Role, TransitionPhase};
 use starling_protocol::operation::OperationError;
 use starling_protocol::ring::{Member, Table};
+use starling_types::dates;
 use starling_types::{NodeId, PartitionId};
 use starling_types::{ReplicationFactor, VnodeId};
 
@@ -155,10 +156,10 @@ impl Topology {
             finished_drops: state.features.drops().finished(),
             history: None,
             last_backup: state.features.last_backup_ms().map(|ms| LastBackupView {
-                finished: rfc3339(ms),
+                finished: dates::short_rfc3339(ms),
                 age_seconds: self.runtime.clock.wall_ms().saturating_sub(ms) / 1_000,
             }),
-            time: rfc3339(self.runtime.shared_ms()),
+            time: dates::short_rfc3339(self.runtime.shared_ms()),
         })
     }
 
@@ -202,7 +203,7 @@ impl Topology {
             software,
             since: peer
                 .and_then(|peer| self.peers.membership.since(peer))
-                .map(|changed| rfc3339(changed.wall_ms)),
+                .map(|changed| dates::short_rfc3339(changed.wall_ms)),
             may_stop: false,
             stop_waits_while: None,
             auth: None,

@@ -74,8 +74,10 @@ impl Coordinator {
             all => Box::pin(self.try_together(&layout, all)).await,
         };
         if outcomes.iter().any(Result::is_err) {
-            let failed = open.into_iter().zip(&mut outcomes).filter(|(_, outcome)| outcome.is_err());
-            let retries = failed.map(|(open, outcome)| Box::pin(self.retry(Arc::clone(&layout), open, outcome)));
+            let failed =
+                open.into_iter().zip(&mut outcomes).filter(|(_, outcome)| outcome.is_err());
+            let retries = failed
+                .map(|(open, outcome)| Box::pin(self.retry(Arc::clone(&layout), open, outcome)));
             Box::pin(join_all(retries)).await;
         }
         outcomes
@@ -117,7 +119,12 @@ impl Coordinator {
 
     /// Whether to retry as a quorum read instead of a single-replica read, in a newer epoch, or outside the batch. In a
     /// batch, one `max_staleness` read may have halved the timeout of all.
-    fn retries_at_once(&self, layout: &Layout, open: &mut OpenGet<'_>, error: &OperationError) -> bool {
+    fn retries_at_once(
+        &self,
+        layout: &Layout,
+        open: &mut OpenGet<'_>,
+        error: &OperationError,
+    ) -> bool {
         let may_succeed_alone = open.was_in_batch
             && matches!(error, OperationError::SessionAhead(_) | OperationError::Timeout { .. });
         self.give_up_proof(open.get, &mut open.staleness, error)

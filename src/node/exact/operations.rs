@@ -27,7 +27,7 @@ use crate::operation::{
 };
 use crate::runtime::instruments::PlantedBug;
 use crate::view::{
-    ExplainReplica, ExplainVersion, ExplainView, GroupMemberView, GroupView, MemberRole, rfc3339,
+    ExplainReplica, ExplainVersion, ExplainView, GroupMemberView, GroupView, MemberRole,
 };
 use starling_peer::messages::{
     ExactAnswer, ExactAsk, ExactPage, ExactQuery, IndexPageEnd, IndexRange, QueriedKeys,
@@ -44,6 +44,7 @@ use starling_protocol::listing::Cursor;
 use starling_protocol::operation::{
     Acks, ExactFailure, OperationError, Reached, ReplicaOutcome, WriteAnswer,
 };
+use starling_types::dates;
 use starling_types::{Bucket, GroupId, IndexName, Key, KeyPath, Level, PartitionId};
 
 /// How soon a wait for changes asks all members again, after one of them has failed.
@@ -137,7 +138,8 @@ impl Exact {
         let bucket = write.mutation.path.bucket.clone();
         let terms = write.terms.clone();
         let operations = vec![AtomicOperation::Write(Box::new(write))];
-        let answer = self.atomic(Atomic { bucket, operations, intent: None, account: None, terms }).await?;
+        let answer =
+            self.atomic(Atomic { bucket, operations, intent: None, account: None, terms }).await?;
         match answer.results.into_iter().next() {
             Some(AtomicResult::Wrote(wrote)) => Ok(wrote),
             Some(AtomicResult::Refused(error)) => Err(error),
@@ -356,7 +358,7 @@ impl Exact {
             ExactQuery { keys: QueriedKeys::One(path.key.clone()), limit: 1, with_bodies: false };
         let version = |(_, KeyState { head, .. }): &(Key, KeyState)| {
             let (deleted, bytes) = (!head.is_live(), head.bytes.unwrap_or_default());
-            let modified = rfc3339(head.stamp.wall_ms());
+            let modified = dates::short_rfc3339(head.stamp.wall_ms());
             Some(ExplainVersion {
                 version: head.dot(group?)?.to_string(),
                 deleted,
@@ -457,11 +459,15 @@ impl BucketCall<'_> {
                 return Ok(AtomicAnswer { is_done: false, is_replay, results });
             }
             TransactionEnd::NotUnique(place, index) => {
-                refuse(place, &|_| AtomicResult::Refused(ExactFailure::NotUnique(index.clone()).into()));
+                refuse(place, &|_| {
+                    AtomicResult::Refused(ExactFailure::NotUnique(index.clone()).into())
+                });
                 return Ok(AtomicAnswer { is_done: false, is_replay, results });
             }
             TransactionEnd::Unindexable(place, index) => {
-                refuse(place, &|_| AtomicResult::Refused(ExactFailure::Unindexable(index.clone()).into()));
+                refuse(place, &|_| {
+                    AtomicResult::Refused(ExactFailure::Unindexable(index.clone()).into())
+                });
                 return Ok(AtomicAnswer { is_done: false, is_replay, results });
             }
             TransactionEnd::IndexBuilding(index) => {

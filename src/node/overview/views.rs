@@ -8,10 +8,11 @@ use super::{ASK_TIMEOUT, Overview, ReportedStatus};
 use crate::layout::Layout;
 use crate::view::{
     ClusterView, HintsView, LatencyView, NodeRepairView, NodeRole, NodeView, PairView, RepairView,
-    RequestsView, StatusView, TaskState, TaskView, TasksView, rfc3339,
+    RequestsView, StatusView, TaskState, TaskView, TasksView,
 };
 use starling_peer::messages::{Comparison, KeptHints, Requests, Task};
 use starling_protocol::operation::OperationError;
+use starling_types::dates;
 use starling_types::{Bucket, NodeId};
 
 impl Overview {
@@ -144,7 +145,7 @@ fn status_view(reported: &ReportedStatus) -> StatusView {
     let [read_p50, read_p99, write_p50, write_p99] = status.latencies_us.map(ms);
     StatusView {
         age_seconds: reported.at.elapsed().as_secs(),
-        started: rfc3339(status.started_ms),
+        started: dates::short_rfc3339(status.started_ms),
         disk_bytes: status.disk_bytes,
         free_bytes: status.free_bytes,
         takes_writes: status.refuses_writes.is_none(),

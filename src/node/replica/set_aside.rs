@@ -11,10 +11,10 @@ use crate::layout::Layout;
 use crate::replica::Replica;
 use crate::replica::hints::Hint;
 use crate::replica::holdings::{PAGE, resumed};
-use crate::view::rfc3339;
 use starling_protocol::causality::{Liveness, Record, Resolve, Shown, Version};
 use starling_storage::schema::{parse_hint_key, parse_record_key};
 use starling_storage::{FilePart, Space};
+use starling_types::dates;
 use starling_types::shell;
 use starling_types::{Bucket, Key, Order};
 
@@ -121,7 +121,7 @@ fn line_of(key: &Key, shown: Shown) -> Option<String> {
 }
 
 fn describe(version: &Version) -> Json {
-    let modified = rfc3339(version.stamp().wall_ms());
+    let modified = dates::short_rfc3339(version.stamp().wall_ms());
     let Some(value) = version.value() else { return json!({"modified": modified}) };
     let meta = value.shown_meta().map(|(name, text)| (name.to_string(), text.as_str().into()));
     json!({
@@ -129,7 +129,7 @@ fn describe(version: &Version) -> Json {
         "content_encoding": value.content_encoding.as_ref().map(|it| it.as_str()),
         "meta": meta.collect::<Map<String, Json>>(),
         "modified": value.written().map_or(modified, ToString::to_string),
-        "expires": version.expires_ms().map(rfc3339),
+        "expires": version.expires_ms().map(dates::short_rfc3339),
         "value": STANDARD.encode(&value.body),
     })
 }

@@ -11,7 +11,6 @@ use crate::Node;
 use crate::layout::Place;
 use crate::layout::{Layout, Peer};
 use crate::runtime::Phase;
-use crate::view::rfc3339;
 use crate::view::{
     ExplainReplica, ExplainVersion, ExplainView, PartitionView, Readiness, RepairView, RingView,
 };
@@ -22,6 +21,7 @@ use starling_protocol::cluster::StateStamp;
 use starling_protocol::cluster::groups::token_of;
 use starling_protocol::operation::OperationError;
 use starling_protocol::ring::Table;
+use starling_types::dates;
 use starling_types::{KeyPath, NodeId, ReplicationFactor, VnodeId};
 
 /// The timeout for the other nodes to discard their damaged records and hints.
@@ -267,6 +267,6 @@ fn version(held: &HeldVersion) -> ExplainVersion {
         version: held.dot.to_string(),
         deleted: held.is_deleted,
         bytes: held.value_bytes,
-        modified: rfc3339(held.stamp.wall_ms()),
+        modified: dates::short_rfc3339(held.stamp.wall_ms()),
     }
 }

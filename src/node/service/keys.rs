@@ -23,7 +23,10 @@ pub(super) trait KeyOperation: Sized + Send {
     fn in_exact_bucket(self, node: &Node) -> impl Future<Output = Outcome<Self>> + Send;
 
     /// Does all operations of one request together.
-    fn in_ordinary_buckets(all: Vec<Self>, node: &Node) -> impl Future<Output = Vec<Outcome<Self>>> + Send;
+    fn in_ordinary_buckets(
+        all: Vec<Self>,
+        node: &Node,
+    ) -> impl Future<Output = Vec<Outcome<Self>>> + Send;
 }
 
 /// The kind that a bucket had when an operation began.
@@ -56,7 +59,11 @@ impl Node {
         outcomes
     }
 
-    async fn serve_mixed<O: KeyOperation>(&self, operations: Vec<O>, choices: &[BucketChoice]) -> Vec<Outcome<O>> {
+    async fn serve_mixed<O: KeyOperation>(
+        &self,
+        operations: Vec<O>,
+        choices: &[BucketChoice],
+    ) -> Vec<Outcome<O>> {
         let mut exact = Vec::new();
         let mut ordinary = Vec::new();
         for (operation, choice) in operations.into_iter().zip(choices) {
@@ -67,12 +74,17 @@ impl Node {
             }
         }
         let ordinary = async {
-            if ordinary.is_empty() { Vec::new() } else { Box::pin(O::in_ordinary_buckets(ordinary, self)).await }
+            if ordinary.is_empty() {
+                Vec::new()
+            } else {
+                Box::pin(O::in_ordinary_buckets(ordinary, self)).await
+            }
         };
         let (exact, ordinary) = tokio::join!(biased; join_all(exact), ordinary);
         let mut exact = exact.into_iter();
         let mut ordinary = ordinary.into_iter();
-        let next = |choice: &BucketChoice| if choice.is_exact { exact.next() } else { ordinary.next() };
+        let next =
+            |choice: &BucketChoice| if choice.is_exact { exact.next() } else { ordinary.next() };
         choices.iter().filter_map(next).collect()
     }
 
@@ -81,7 +93,9 @@ impl Node {
     fn confirm(&self, choice: &BucketChoice, is_read: bool) -> Result<(), OperationError> {
         let BucketChoice { bucket, is_exact } = choice;
         if !is_exact && self.exact.has(bucket) {
-            return Err(OperationError::NotReady(format!("bucket {bucket} has just become exact; retry")));
+            return Err(OperationError::NotReady(format!(
+                "bucket {bucket} has just become exact; retry"
+            )));
         }
         if is_read { self.layout.refuse_reads_of(bucket) } else { Ok(()) }
     }
@@ -120,7 +134,10 @@ impl KeyOperation for Write {
         node.exact.write(self)
     }
 
-    fn in_ordinary_buckets(all: Vec<Self>, node: &Node) -> impl Future<Output = Vec<Outcome<Self>>> + Send {
+    fn in_ordinary_buckets(
+        all: Vec<Self>,
+        node: &Node,
+    ) -> impl Future<Output = Vec<Outcome<Self>>> + Send {
         node.coordinator.write_all(all)
     }
 }

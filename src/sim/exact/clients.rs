@@ -356,8 +356,7 @@ impl ExactClients {
             _ => return ExactResponse::Unknown,
         };
         if !is_done {
-            let is_refused =
-                |place: &usize| matches!(results[*place], AtomicResult::Refused(_));
+            let is_refused = |place: &usize| matches!(results[*place], AtomicResult::Refused(_));
             return ExactResponse::Refused((0..results.len()).filter(is_refused).collect());
         }
         let seen = operations.iter().zip(&results).filter_map(|(operation, result)| match result {

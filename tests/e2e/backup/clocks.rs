@@ -2,29 +2,29 @@
 
 use std::fs;
 
+use chrono::{DateTime, TimeDelta, Utc};
 use serde_json::json;
-use time::format_description::well_known::Rfc3339;
-use time::{Duration, OffsetDateTime};
 
 use super::{Shell, contents};
 use crate::cluster::Cluster;
 use crate::http::Request;
 use crate::process::eventually;
 use crate::secured::Secured;
+use starling_types::dates;
 
-async fn expiry(cluster: &Cluster, bucket: &str) -> OffsetDateTime {
+async fn expiry(cluster: &Cluster, bucket: &str) -> DateTime<Utc> {
     let list = Request::get(format!("/v1/keys/{bucket}?prefix=long"));
     let listed = cluster.ask(0, list).await.expect(200).json();
     let date =
         listed["keys"][0]["expires"].as_str().unwrap_or_else(|| panic!("{bucket}: {listed}"));
-    OffsetDateTime::parse(date, &Rfc3339).expect("a date")
+    dates::parse(date).expect("a date")
 }
 
 /// Saves two values, lets one expire, and then restores and imports both.
-async fn assert_expiry_follows_the_node(node_ahead: Duration, warning: &str) {
+async fn assert_expiry_follows_the_node(node_ahead: TimeDelta, warning: &str) {
     let shift = tempfile::NamedTempFile::new().expect("a file");
-    let set_clock = |ahead: Duration| {
-        fs::write(shift.path(), ahead.whole_milliseconds().to_string()).expect("it is written");
+    let set_clock = |ahead: TimeDelta| {
+        fs::write(shift.path(), ahead.num_milliseconds().to_string()).expect("it is written");
     };
     set_clock(node_ahead);
     let settings = format!("clock_shift_file = {:?}\n", shift.path());
@@ -38,7 +38,7 @@ async fn assert_expiry_follows_the_node(node_ahead: Duration, warning: &str) {
     fs::write(&export, shell.ends(0, "export b").await.0).expect("it is written");
     // Stop the node first. Rewriting the clock file truncates it, and a running node could read it while it is empty.
     cluster.sigterm_all().await;
-    set_clock(node_ahead + Duration::hours(2));
+    set_clock(node_ahead + TimeDelta::hours(2));
     cluster.launch(0);
     cluster.wait_ready().await;
 
@@ -49,18 +49,18 @@ async fn assert_expiry_follows_the_node(node_ahead: Duration, warning: &str) {
     for bucket in ["restored", "imported"] {
         cluster.ask(0, Request::get(format!("/v1/kv/{bucket}/short"))).await.expect(404);
         let later = expiry(&cluster, bucket).await - expiry(&cluster, "b").await;
-        assert!(later.abs() < Duration::minutes(5), "{bucket}: {later}");
+        assert!(later.abs() < TimeDelta::minutes(5), "{bucket}: {later}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_clock_revives_no_expired_value() {
-    assert_expiry_follows_the_node(Duration::days(20 * 365), "behind").await;
+    assert_expiry_follows_the_node(TimeDelta::days(20 * 365), "behind").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fast_clock_leaves_out_no_live_value() {
-    assert_expiry_follows_the_node(Duration::days(-3), "ahead of").await;
+    assert_expiry_follows_the_node(TimeDelta::days(-3), "ahead of").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,7 +79,7 @@ async fn expiring_values_are_not_written_while_one_node_has_a_wrong_clock() {
     fs::write(&export, shell.ends(0, "export b").await.0).expect("it is written");
     let set_clock = async |ahead_ms: i64| {
         fs::write(&shift, ahead_ms.to_string()).expect("it is written");
-        eventually("the status shows the clock", Duration::MINUTE.unsigned_abs(), || async {
+        eventually("the status shows the clock", std::time::Duration::from_mins(1), || async {
             let view = cluster.ask(0, Request::get("/v1/cluster")).await.expect(200).json();
             view["nodes"][2]["status"]["clock_ahead_ms"].is_null() == (ahead_ms == 0)
         })

@@ -19,6 +19,7 @@ use starling_node::operation::{
 };
 use starling_protocol::cluster::TokenError;
 use starling_protocol::document::DocumentError;
+use starling_types::dates;
 use starling_types::{Epoch, IndexName, RequestId};
 
 pub use page::error_page;
@@ -142,7 +143,7 @@ impl Failure {
     /// Adds the key's expiry, in ms since 1970.
     pub fn with_expiry(self, expires_ms: Option<u64>) -> Self {
         match expires_ms {
-            Some(ms) => self.with(headers::EXPIRES.clone(), answer::text(&answer::rfc3339(ms))),
+            Some(ms) => self.with(headers::EXPIRES.clone(), answer::text(&dates::rfc3339(ms))),
             None => self,
         }
     }

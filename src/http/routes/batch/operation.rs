@@ -15,8 +15,9 @@ use crate::request::usage::{self, BegunWrite};
 use crate::routes::kv;
 use starling_api::batch::{BatchMethod, BatchOperation};
 use starling_node::memory::Share;
-use starling_node::operation::{replica_count, 
+use starling_node::operation::{
     Freshness, Get, GetAnswer, Mutation, OperationError, RequestOptions, Write, WriteAnswer,
+    replica_count,
 };
 use starling_protocol::causality::{Content, Value};
 use starling_protocol::document::{WriteKind, memory_for_source};
@@ -100,8 +101,10 @@ impl<'a> Requested<'a> {
         let terms = |kind| -> Result<Option<RequestOptions>, Failure> {
             let is_such = |operation: &&Operation<'_>| operation.is_read() == (kind == Kind::Read);
             let Some(first) = operations.iter().find(is_such) else { return Ok(None) };
-            let n =
-                || Bucket::new(&first.said.bucket).map_or(0, |bucket| replica_count(&*app.service, &bucket));
+            let n = || {
+                Bucket::new(&first.said.bucket)
+                    .map_or(0, |bucket| replica_count(&*app.service, &bucket))
+            };
             let terms = asked.terms(kind, n)?;
             Ok(Some(RequestOptions {
                 level: terms.level,

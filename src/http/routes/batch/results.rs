@@ -22,6 +22,7 @@ use starling_api::batch::{BatchResults, DoneOperation, FoundSiblings, FoundValue
 use starling_node::memory::{SMALL_BYTES, Share};
 use starling_node::operation::{GetAnswer, OperationError, WriteAnswer};
 use starling_protocol::causality::{Shown, Version};
+use starling_types::dates;
 
 /// About how long a result is without its value.
 const RESULT_BYTES: usize = 512;
@@ -109,7 +110,7 @@ impl<'a> Results<'a> {
             session: wrote.session.as_deref().map(Cow::from),
             staleness: None,
             siblings: wrote.siblings,
-            expires: wrote.expires_ms.map(answer::rfc3339),
+            expires: wrote.expires_ms.map(dates::rfc3339),
             revision: wrote.revision,
             replayed: operation.said.idempotency_key.as_ref().map(|_| wrote.is_replay),
             counters,
@@ -143,7 +144,7 @@ impl<'a> Results<'a> {
                 session: got.freshness.session.as_deref().map(Cow::from),
                 staleness: got.freshness.staleness_ms,
                 siblings: got.siblings,
-                expires: got.expires_ms.map(answer::rfc3339),
+                expires: got.expires_ms.map(dates::rfc3339),
                 revision: got.exact.map(|read| read.revision),
                 replayed: None,
                 counters: None,
@@ -244,9 +245,9 @@ fn put_found(
             session,
             staleness,
             siblings: got.siblings,
-            modified: answer::rfc3339(version.stamp().wall_ms()),
+            modified: dates::rfc3339(version.stamp().wall_ms()),
             written: value.written().map(ToString::to_string),
-            expires: got.expires_ms.map(answer::rfc3339),
+            expires: got.expires_ms.map(dates::rfc3339),
             revision: got.exact.map(|read| read.revision),
             bytes: value.body.len(),
             content_type: kv::type_of(value).into(),
@@ -266,8 +267,8 @@ fn put_found(
         session,
         staleness,
         siblings: got.siblings,
-        modified: answer::rfc3339(newest.unwrap_or_default()),
-        expires: got.expires_ms.map(answer::rfc3339),
+        modified: dates::rfc3339(newest.unwrap_or_default()),
+        expires: got.expires_ms.map(dates::rfc3339),
         bytes: None,
         content_type: None,
         content_encoding: None,

@@ -8,7 +8,7 @@ use crate::message::parameters::{self, Kind, RawParameters, give};
 use crate::message::{query, target};
 use crate::request::app::{App, Call};
 use crate::routes::listing::options::{ListOptions, Options};
-use starling_node::operation::{replica_count, Follow, Since};
+use starling_node::operation::{Follow, Since, replica_count};
 
 const TAKES: &str =
     "changes take since, prefix, limit, values, wait, timeout, and are always read at quorum";

@@ -26,6 +26,7 @@ use starling_node::operation::{
 };
 use starling_protocol::causality::{Content, Shown, Text, Value, Version};
 use starling_types::Level;
+use starling_types::dates;
 
 /// The type of a value that was stored without one.
 pub(super) const DEFAULT_TYPE: &str = "application/octet-stream";
@@ -219,7 +220,7 @@ fn respond(
         headers.extend(is_stale.then(answer::possibly_stale));
     }
     if let Some(expires_ms) = got.expires_ms {
-        headers.insert(headers::EXPIRES.clone(), answer::text(&answer::rfc3339(expires_ms)));
+        headers.insert(headers::EXPIRES.clone(), answer::text(&dates::rfc3339(expires_ms)));
     }
     Ok(answer)
 }

@@ -12,7 +12,9 @@ use std::sync::Arc;
 use crate::message::error::{Code, Failure};
 use crate::message::parameters::{Kind, RawParameters};
 use crate::request::app::{App, Call};
-use starling_node::operation::{replica_count, Freshness, RequestOptions, Service, Session, TokenFailure};
+use starling_node::operation::{
+    Freshness, RequestOptions, Service, Session, TokenFailure, replica_count,
+};
 use starling_types::{Bucket, Key, Level};
 
 pub(crate) use edit::{authorize_expect, edit, explain_edit, make_edit};

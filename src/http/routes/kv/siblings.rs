@@ -14,6 +14,7 @@ use crate::message::late::LateJson;
 use starling_api::siblings::{Sibling, Siblings};
 use starling_protocol::causality::{Value, Version};
 use starling_types::RequestId;
+use starling_types::dates;
 
 /// How siblings are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,9 +43,9 @@ pub(crate) fn describe(version: &Version) -> Sibling {
             .and_then(|value| non_empty(&value.content_encoding))
             .map(str::to_owned),
         meta: meta.map(|(name, value)| (name.to_string(), value.to_string())).collect(),
-        modified: answer::rfc3339(version.stamp().wall_ms()),
+        modified: dates::rfc3339(version.stamp().wall_ms()),
         written: value.and_then(Value::written).map(ToString::to_string),
-        expires: version.expires_ms().map(answer::rfc3339),
+        expires: version.expires_ms().map(dates::rfc3339),
         value: value.map(|_| String::new()),
     }
 }
@@ -113,7 +114,7 @@ fn part_head(version: &Version) -> String {
         line("Last-Modified", date.to_str().unwrap_or_default());
     }
     if let Some(expires_ms) = version.expires_ms() {
-        line("Starling-Expires", &answer::rfc3339(expires_ms));
+        line("Starling-Expires", &dates::rfc3339(expires_ms));
     }
     match version.value() {
         None => line("Starling-Deleted", "true"),

@@ -16,11 +16,12 @@ use crate::request::app::{App, Call};
 use crate::request::body::RequestBody;
 use crate::request::usage;
 use starling_api::batch::{MOST_DATE_BYTES, MOST_META_BYTES, WRITTEN};
-use starling_node::operation::{Mutation, Seen, TokenFailure, Write, WriteAnswer, WriteKind, require_unmodified};
+use starling_node::operation::{
+    Mutation, Seen, TokenFailure, Write, WriteAnswer, WriteKind, require_unmodified,
+};
 use starling_protocol::causality::{Content, Text, Value};
 use starling_types::KeyPath;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use starling_types::dates;
 
 /// The maximum length of a context token.
 const MAX_CONTEXT_BYTES: usize = 8 * 1024;
@@ -188,9 +189,7 @@ fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a st
 /// Checks the metadata and sorts it by name, so that equal metadata is stored identically.
 fn sorted(mut pairs: Vec<(&str, &str)>) -> Result<Vec<(Text, Text)>, Failure> {
     let (dates, others): (Vec<_>, Vec<_>) = pairs.iter().partition(|(name, _)| *name == WRITTEN);
-    if dates.iter().any(|(_, date)| {
-        date.len() > MOST_DATE_BYTES || OffsetDateTime::parse(date, &Rfc3339).is_err()
-    }) {
+    if dates.iter().any(|(_, date)| date.len() > MOST_DATE_BYTES || dates::parse(date).is_err()) {
         let detail = format!(
             "the metadata {WRITTEN} is reserved for the RFC 3339 date of a value's original write"
         );
@@ -232,7 +231,7 @@ pub(super) fn done(wrote: WriteAnswer) -> Answer {
         headers.insert(headers::REPLAYED.clone(), HeaderValue::from_static("true"));
     }
     if let Some(expires_ms) = wrote.expires_ms {
-        headers.insert(headers::EXPIRES.clone(), answer::text(&answer::rfc3339(expires_ms)));
+        headers.insert(headers::EXPIRES.clone(), answer::text(&dates::rfc3339(expires_ms)));
     }
     if let Some(set) = wrote.set {
         headers.insert(ETAG, answer::etag(set, ""));

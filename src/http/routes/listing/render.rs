@@ -6,13 +6,14 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::Serialize;
 
-use crate::message::answer::{self, Payload};
+use crate::message::answer::Payload;
 use crate::message::late::LateJson;
 use crate::routes::kv::describe;
 use starling_api::keys::{KeyView, KeysView};
 use starling_api::siblings::Sibling;
 use starling_node::operation::{ListAnswer, ListedKey};
 use starling_protocol::causality::{Shown, Version};
+use starling_types::dates;
 
 /// A page as one document.
 pub(crate) fn page(page: &ListAnswer, with_values: bool, hint: Option<String>) -> Payload {
@@ -107,9 +108,9 @@ fn view_of(listed: &ListedKey) -> KeyView {
         etag: format!("\"{}{form}\"", listed.set),
         context: listed.context.clone(),
         siblings: versions.len(),
-        modified: answer::rfc3339(newest.unwrap_or_default()),
+        modified: dates::rfc3339(newest.unwrap_or_default()),
         written: about.as_ref().and_then(|about| about.written.clone()),
-        expires: listed.expires_ms.map(answer::rfc3339),
+        expires: listed.expires_ms.map(dates::rfc3339),
         bytes,
         content_type: about.as_ref().and_then(|about| about.content_type.clone()),
         content_encoding: about.as_ref().and_then(|about| about.content_encoding.clone()),

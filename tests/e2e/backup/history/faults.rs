@@ -4,11 +4,11 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use chrono::{DateTime, Utc};
 use futures_util::future::join_all;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
-use time::OffsetDateTime;
 use tokio::time::sleep;
 
 use super::{Site, format, parse};
@@ -40,16 +40,14 @@ async fn transfer(nodes: &[SocketAddr], seed: u64, stop: &Cell<bool>) {
 async fn count(
     nodes: &[SocketAddr],
     stop: &Cell<bool>,
-) -> Vec<(OffsetDateTime, Option<OffsetDateTime>)> {
+) -> Vec<(DateTime<Utc>, Option<DateTime<Utc>>)> {
     let mut writes = Vec::new();
     while !stop.get() {
-        let (put, began) = (
-            Request::put(format!("/v1/kv/plain/{}", writes.len()), "1"),
-            OffsetDateTime::now_utc(),
-        );
+        let (put, began) =
+            (Request::put(format!("/v1/kv/plain/{}", writes.len()), "1"), Utc::now());
         let is_done =
             ask(nodes[writes.len() % nodes.len()], &put).await.is_ok_and(|it| it.status == 204);
-        writes.push((began, is_done.then(OffsetDateTime::now_utc)));
+        writes.push((began, is_done.then(Utc::now)));
         sleep(Duration::from_millis(100)).await;
     }
     writes
@@ -65,7 +63,7 @@ fn sum(accounts: &Value) -> i64 {
 }
 
 /// A random time that a listed history has.
-fn random_time(listed: &Value, random: &mut StdRng) -> OffsetDateTime {
+fn random_time(listed: &Value, random: &mut StdRng) -> DateTime<Utc> {
     let time = |value: &Value| parse(value.as_str().expect("a time"));
     let (earliest, gaps) = (time(&listed["earliest"]), listed["gaps"].as_array().expect("a list"));
     let mut times = std::iter::repeat_with(|| {

@@ -1,10 +1,10 @@
 //! Followers that meet each other, a failing target, drops, and bad input.
 
+use chrono::TimeDelta;
 use std::fs;
 
 use rustix::process::Signal;
 use serde_json::json;
-use time::Duration;
 
 use super::{Follower, PATIENCE, Site, format, parse};
 use crate::backup::flip;
@@ -17,7 +17,7 @@ async fn bad_times_and_the_history_of_another_cluster_are_refused() {
     let from = site.moment("b").await;
     site.put("b/k", json!(2)).await;
     tokio::time::sleep(std::time::Duration::from_secs(10)).await;
-    let (to, in_gap) = (site.moment("b").await, format(parse(&from) + Duration::seconds(5)));
+    let (to, in_gap) = (site.moment("b").await, format(parse(&from) + TimeDelta::seconds(5)));
     let gap = &site.listed("b").await["gaps"][0];
     let ends = format!(
         "in a gap between the moments {from} and {}",

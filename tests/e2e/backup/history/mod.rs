@@ -20,11 +20,10 @@ use axum::Router;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use chrono::{DateTime, Utc};
 use rustix::process::{Pid, Signal};
 use serde_json::{Map, Value, json};
 use tempfile::{NamedTempFile, TempDir};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tokio::net::TcpListener;
 use tokio::process::Child;
 use tokio::sync::{Mutex, mpsc};
@@ -34,6 +33,7 @@ use super::{Shell, files_below};
 use crate::cluster::Cluster;
 use crate::http::{Request, ask};
 use crate::process::{eventually, signal_child};
+use starling_types::dates;
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -214,7 +214,7 @@ impl Site {
 
     /// Waits until the history of a bucket has a moment after now, and returns its time.
     async fn next_moment(&self, bucket: &str) -> String {
-        let now = OffsetDateTime::now_utc();
+        let now = Utc::now();
         let is_later = || async {
             self.listed(bucket).await["latest"].as_str().is_some_and(|it| parse(it) > now)
         };
@@ -224,7 +224,7 @@ impl Site {
 
     /// Follows a bucket until the history has all writes so far. Returns the time of that moment.
     async fn moment(&self, bucket: &str) -> String {
-        let now = OffsetDateTime::now_utc();
+        let now = Utc::now();
         loop {
             let follower = self.follow();
             follower.logs(&format!("{bucket}: co")).await;
@@ -234,7 +234,7 @@ impl Site {
             {
                 return latest.into();
             }
-            assert!(OffsetDateTime::now_utc() < now + PATIENCE, "the follower does not catch up");
+            assert!(Utc::now() < now + PATIENCE, "the follower does not catch up");
         }
     }
 
@@ -288,10 +288,10 @@ fn json_in(entry: &Value) -> Value {
     serde_json::from_slice(&body).expect("JSON")
 }
 
-fn parse(time: &str) -> OffsetDateTime {
-    OffsetDateTime::parse(time, &Rfc3339).expect("a time")
+fn parse(time: &str) -> DateTime<Utc> {
+    dates::parse(time).expect("a time")
 }
 
-fn format(time: OffsetDateTime) -> String {
-    time.format(&Rfc3339).expect("a time")
+fn format(time: DateTime<Utc>) -> String {
+    dates::shortest_rfc3339(time)
 }

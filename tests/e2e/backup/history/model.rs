@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use chrono::Utc;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
-use time::OffsetDateTime;
 use tokio::time::sleep;
 
 use super::{PATIENCE, Site, parse};
@@ -82,10 +82,10 @@ impl Run {
 
     /// Follows until each history has all writes so far.
     async fn moment(&mut self) -> Moment {
-        let now = OffsetDateTime::now_utc();
+        let now = Utc::now();
         let mut times = BTreeMap::new();
         while times.len() < BUCKETS.len() {
-            assert!(OffsetDateTime::now_utc() < now + PATIENCE, "the follower does not catch up");
+            assert!(Utc::now() < now + PATIENCE, "the follower does not catch up");
             let follower = self.site.follow();
             for bucket in BUCKETS {
                 follower.logs(&format!("{bucket}: co")).await;
