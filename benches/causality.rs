@@ -45,7 +45,8 @@ fn newer() -> Record {
 }
 
 fn records(c: &mut Criterion) {
-    let (old, new) = (record(), newer());
+    let old = record();
+    let new = newer();
     let mut concurrent = record();
     write(&mut concurrent, old.context(), ACTORS[1]);
     let merged = |mut into: Record, from: &Record| {

@@ -41,9 +41,11 @@ impl Handler for Echo {
 /// Runs `in_flight` callers, each of which makes its calls in sequence.
 async fn round(transport: &Arc<HttpTransport>, to: &PeerAddress, in_flight: usize) {
     let callers = (0..in_flight).map(|_| {
-        let (transport, to) = (Arc::clone(transport), to.clone());
+        let transport = Arc::clone(transport);
+        let to = to.clone();
         tokio::spawn(async move {
-            let (version, bytes) = (transport.version(&to), Bytes::from(vec![7; BYTES]));
+            let version = transport.version(&to);
+            let bytes = Bytes::from(vec![7; BYTES]);
             let request = Written { version, bytes };
             for _ in 0..CALLS / in_flight {
                 let deadline = Instant::now() + Duration::from_secs(10);

@@ -53,7 +53,8 @@ fn rules_cited_in_comments_exist() {
         fs::read_to_string(root.join("docs/internals/correctness.md")).expect("it is there");
     let mut files = Vec::new();
     ["src", "tests", "benches"].iter().for_each(|dir| sources(&root.join(dir), &mut files));
-    let (mut cited, mut wrong) = (0, Vec::new());
+    let mut cited = 0;
+    let mut wrong = Vec::new();
     for file in files.iter().filter(|file| !file.ends_with("references.rs")) {
         let text = comments(&fs::read_to_string(file).expect("readable"));
         for citation in citations(&text) {
@@ -73,7 +74,8 @@ fn documents_named_in_comments_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = Vec::new();
     ["src", "tests", "benches"].iter().for_each(|dir| sources(&root.join(dir), &mut files));
-    let (mut named, mut wrong) = (0, Vec::new());
+    let mut named = 0;
+    let mut wrong = Vec::new();
     for file in files.iter().filter(|file| !file.ends_with("references.rs")) {
         let text = comments(&fs::read_to_string(file).expect("readable"));
         let is_part = |c: char| c.is_ascii_alphanumeric() || ['/', '.', '_', '-'].contains(&c);

@@ -79,7 +79,8 @@ async fn keys() -> anyhow::Result<()> {
             run(plan).await
         };
         let get = of(Mix::Get).await?.per_second;
-        let (half, put) = (of(Mix::Half).await?.per_second, of(Mix::Put).await?.per_second);
+        let half = of(Mix::Half).await?.per_second;
+        let put = of(Mix::Put).await?.per_second;
         let nodes = &cluster.addresses;
         let memory = metric(nodes, "starling_process_resident_memory_bytes").await? / 3.0;
         let disk = metric(nodes, "starling_storage_disk_bytes").await? / 3.0;
@@ -111,13 +112,16 @@ async fn nodes() -> anyhow::Result<()> {
             let spent =
                 async || metric(&cluster.addresses, "starling_process_cpu_seconds_total").await;
             let mut plan = planned(mix, &cluster.addresses, KEYS);
-            (plan.warm_up, plan.pace) = (Duration::ZERO, pace);
+            plan.warm_up = Duration::ZERO;
+            plan.pace = pace;
             let before = spent().await?;
             let measured = run(plan).await?;
             let each = (spent().await? - before) * 1e6 / measured.latency.len() as f64;
             Ok((measured.per_second, each))
         };
-        let (mut rates, mut full, mut paced) = (Vec::new(), Vec::new(), Vec::new());
+        let mut rates = Vec::new();
+        let mut full = Vec::new();
+        let mut paced = Vec::new();
         for mix in [Mix::Put, Mix::Get, Mix::Half] {
             let (rate, cost) = of(mix, Pace::Closed).await?;
             rates.push(rate);
@@ -182,7 +186,8 @@ async fn values() -> anyhow::Result<()> {
         };
         let load = of(Mix::Put).to_load(0, keys);
         run(load).await?;
-        let (put, get) = (run(of(Mix::Put)).await?.per_second, run(of(Mix::Get)).await?.per_second);
+        let put = run(of(Mix::Put)).await?.per_second;
+        let get = run(of(Mix::Get)).await?.per_second;
         let megabytes = |rate: f64| rate * f64::from(bytes) / 1e6;
         println!(
             "{bytes:>10} {put:>8.0} {get:>8.0} {:>10.1} {:>10.1}",
@@ -214,6 +219,7 @@ async fn limit(connections: u32) -> anyhow::Result<f64> {
     let workload = Workload { name: "limit", mix: Mix::Half, query: "" };
     let row = Row { workload, connections };
     let mut plan = Rows::from_environment()?;
-    (plan.warm_up, plan.measured) = (Duration::from_millis(500), Duration::from_secs(2));
+    plan.warm_up = Duration::from_millis(500);
+    plan.measured = Duration::from_secs(2);
     Ok(measure(&row, &[server.address], &plan).await?.per_second)
 }

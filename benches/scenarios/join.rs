@@ -42,7 +42,8 @@ async fn measure() -> anyhow::Result<()> {
     sleep(SETTLES).await;
     let alone = clients(&founders, pacing, sleep(ALONE)).await?;
     show(&format!("{rate} requests a second, alone"), &alone);
-    let (fourth, mut changed) = (cluster.add_candidate()?, None);
+    let fourth = cluster.add_candidate()?;
+    let mut changed = None;
     let joining = async { changed = Some(change(founders[0], join(&[&fourth])).await) };
     let during = clients(&founders, pacing, joining).await?;
     let changed = changed.context("it has ended")??;
@@ -57,7 +58,8 @@ async fn measure() -> anyhow::Result<()> {
     sleep(SETTLES).await;
     let alone = clients(&founders, pacing, sleep(ALONE)).await?;
     show("64 connections without a pause, alone", &alone);
-    let (fourth, mut changed) = (cluster.add_candidate()?, None);
+    let fourth = cluster.add_candidate()?;
+    let mut changed = None;
     let joining = timeout(ALONE, change(founders[0], join(&[&fourth])));
     let during = clients(&founders, pacing, async { changed = joining.await.ok() }).await?;
     changed.transpose()?.inspect(|changed| show("beside them", changed));

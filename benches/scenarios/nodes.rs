@@ -72,7 +72,8 @@ impl Cluster {
             let home = folder.path().join(format!("node-{index}"));
             nodes.push(start(home, &settings(index, clients, peers))?);
         }
-        let (addresses, peers) = (clients.to_vec(), peers.to_vec());
+        let addresses = clients.to_vec();
+        let peers = peers.to_vec();
         let mut cluster = Self { addresses, peers, nodes, folder };
         cluster.wait_until_ready().await?;
         Ok(cluster)

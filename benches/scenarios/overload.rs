@@ -40,7 +40,8 @@ pub(super) fn main() -> anyhow::Result<()> {
 
 /// Divides the processors into halves; the first may have one less.
 fn halves(all: &CpuSet) -> (CpuSet, CpuSet) {
-    let (mut first, mut second) = (CpuSet::new(), CpuSet::new());
+    let mut first = CpuSet::new();
+    let mut second = CpuSet::new();
     let there = (0..CpuSet::MAX_CPU).filter(|cpu| all.is_set(*cpu));
     for (nth, cpu) in there.enumerate() {
         if nth % 2 == 0 { second.set(cpu) } else { first.set(cpu) }

@@ -153,7 +153,8 @@ async fn merge_limit() -> anyhow::Result<f64> {
 /// Measures the repair of keys that the second node lacks. The clock starts when both nodes are ready.
 async fn differing(cluster: &Cluster, lost: u32) -> anyhow::Result<()> {
     let running = cluster.start_all().await?;
-    let (begun, worked) = (Instant::now(), processor_time()?);
+    let begun = Instant::now();
+    let worked = processor_time()?;
     let addresses = [cluster.places[0].http, cluster.places[1].http];
     let mut moved = (0, 0);
     while moved.0 < u64::from(lost) {
@@ -165,7 +166,8 @@ async fn differing(cluster: &Cluster, lost: u32) -> anyhow::Result<()> {
         ensure!(begun.elapsed() < Duration::from_secs(120), "not repaired: {moved:?}");
         sleep(Duration::from_millis(10)).await;
     }
-    let (took, worked) = (begun.elapsed(), processor_time()? - worked);
+    let took = begun.elapsed();
+    let worked = processor_time()? - worked;
     println!(
         "{:<44} {:>12.0} records/s, {:.0} ms, {:.0} ms of both processors' work, {} KiB",
         format!("{lost} keys differ"),

@@ -97,7 +97,8 @@ pub(super) async fn change(address: SocketAddr, change: Value) -> anyhow::Result
         let transition = &now["transition"];
         let bytes = transition["bytes_moved"].as_u64().unwrap_or_default();
         if bytes > changed.bytes {
-            (changed.bytes, changed.moving) = (bytes, begun.elapsed());
+            changed.bytes = bytes;
+            changed.moving = begun.elapsed();
         }
         changed.told.extend(transition["eta_seconds"].as_u64().map(|told| (begun.elapsed(), told)));
         if now["layout_version"].as_u64() != layout && changed.switched.is_zero() {

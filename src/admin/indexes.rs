@@ -36,7 +36,8 @@ pub async fn wait(
     name: &IndexName,
     declaration: &IndexView,
 ) -> anyhow::Result<BuildEnd> {
-    let (mut differs_since, mut has_warned) = (None, false);
+    let mut differs_since = None;
+    let mut has_warned = false;
     loop {
         let properties: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
         let view: BucketView<String> = read(&properties)?;

@@ -157,7 +157,8 @@ pub async fn run_batch_with(
             client.send_again(|| client.request("POST", &path).repeatable().json(&body)).await?;
         let answer: BatchResults<'static> = read(&json(&answer)?)?;
         anyhow::ensure!(answer.results.len() == left.len(), "the response lacks results");
-        let (mut passing, mut limited) = (Vec::new(), 0);
+        let mut passing = Vec::new();
+        let mut limited = 0;
         for (at, result) in left.iter().zip(answer.results) {
             match &result {
                 OperationResult::Failed(failed) if may_pass(failed.status) => {
@@ -183,7 +184,8 @@ pub async fn run_batch_with(
 /// The operation of a batch that reads a key.
 pub fn read_of(bucket: &Bucket, key: &Key) -> Value {
     let mut read = json!(KeyName::of(key.as_bytes()));
-    (read["method"], read["bucket"]) = ("GET".into(), bucket.as_str().into());
+    read["method"] = "GET".into();
+    read["bucket"] = bucket.as_str().into();
     read
 }
 

@@ -251,7 +251,8 @@ where
         }
 
         fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
-            let (mut operations, mut names) = (Vec::new(), 0);
+            let mut operations = Vec::new();
+            let mut names = 0;
             loop {
                 let next = list.next_element::<Element<'de>>();
                 match next.map_err(|error| A::Error::custom(at_index(operations.len(), &error)))? {

@@ -76,7 +76,8 @@ impl BackupDocuments {
         part: &BackupPart,
         clock: NodeClock,
     ) -> anyhow::Result<BackupContents> {
-        let (folders, part) = (workspace.fetch(target, &self.manifests).await?, part.clone());
+        let folders = workspace.fetch(target, &self.manifests).await?;
+        let part = part.clone();
         spawn_blocking(move || BackupContents::open(&folders, self.plan, &part, clock)).await?
     }
 }

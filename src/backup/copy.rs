@@ -95,7 +95,8 @@ impl Copying<'_> {
         bar: &dyn Meter,
     ) -> anyhow::Result<()> {
         let content = node.download(self.plan.id, file, |bytes| bar.advance(bytes)).await?;
-        let (name, hashed) = (file.name.clone(), content.clone());
+        let name = file.name.clone();
+        let hashed = content.clone();
         if spawn_blocking(move || hashes::of_content(&name, &hashed)).await? != file.hash {
             let why = anyhow!("{} was damaged on the node's disk, or on the way", file.name);
             return Err(node.failed(&why).into());
@@ -122,7 +123,9 @@ impl Copying<'_> {
 
     async fn take_stock(&self) -> anyhow::Result<Option<Completion>> {
         let present = self.target.files().await?;
-        let (mut manifests, mut files, mut bytes) = (BTreeMap::new(), 0, 0);
+        let mut manifests = BTreeMap::new();
+        let mut files = 0;
+        let mut bytes = 0;
         for node in self.plan.nodes.keys() {
             let manifest = self.target.read::<Manifest>(&manifest_path(self.name, node)).await?;
             let is_there =
@@ -134,7 +137,8 @@ impl Copying<'_> {
             bytes += manifest.files.iter().map(|file| file.bytes).sum::<u64>();
             manifests.insert(node.clone(), manifest.hash);
         }
-        let (plan, finished_ms) = (self.plan.clone(), now_ms());
+        let plan = self.plan.clone();
+        let finished_ms = now_ms();
         Ok(Some(Completion { plan, finished_ms, manifests, files, bytes }))
     }
 }

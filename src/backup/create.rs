@@ -73,7 +73,8 @@ pub async fn create(
     stop: &CancellationToken,
 ) -> anyhow::Result<Option<Created>> {
     let mut random = StdRng::try_from_rng(&mut SysRng)?;
-    let (mut failed_once, mut left_out) = (BTreeSet::new(), BTreeMap::new());
+    let mut failed_once = BTreeSet::new();
+    let mut left_out = BTreeMap::new();
     let mut attempts = 1;
     loop {
         let attempt = async {
@@ -215,7 +216,8 @@ impl BackupAttempt<'_> {
     /// Uses the hold on the first available node as a lock: waits until no other backup command has a hold there.
     /// Otherwise `--only` commands that start together would each begin their own backup, and none would be completed.
     async fn wait_for_turn(&self) -> anyhow::Result<()> {
-        let (began, mut random) = (Instant::now(), StdRng::try_from_rng(&mut SysRng)?);
+        let began = Instant::now();
+        let mut random = StdRng::try_from_rng(&mut SysRng)?;
         for node in &self.members.present {
             while let Ok(hold) = node.hold(self.id).await? {
                 if hold.other_holds == 0 {

@@ -34,7 +34,8 @@ pub async fn delete_named(target: &BackupTarget, name: &str) -> anyhow::Result<u
 /// The backups that are older than the latest `keep` intact ones of their cluster. A partial or damaged backup must not
 /// displace a good one.
 pub async fn older_than_latest(target: &BackupTarget, keep: usize) -> anyhow::Result<Vec<String>> {
-    let (backups, files) = (target.backups_in_order().await?, target.files().await?);
+    let backups = target.backups_in_order().await?;
+    let files = target.files().await?;
     if backups.is_empty() {
         note!(target, "warning: {} has no backups", target.name);
     }
@@ -123,15 +124,17 @@ impl Sweep<'_> {
     /// Scans the target, and deletes. Returns false if the marker has expired. Without a marker, it deletes only files
     /// that the deleted backups list.
     async fn run(&self, marker: Option<&Marker<'_>>) -> anyhow::Result<bool> {
-        let (target, has_lapsed) =
-            (self.target, || marker.is_some_and(|it| it.time_left().is_none()));
+        let target = self.target;
+        let has_lapsed = || marker.is_some_and(|it| it.time_left().is_none());
         for name in self.names.iter().filter(|_| self.takes_complete) {
             // From here on it is an unfinished backup, which nobody restores.
             target.remove(&completion_path(name)).await?;
         }
         let files = target.files().await?;
-        let (mut used, mut given_up) = (UsedFiles::default(), UsedFiles::default());
-        let (mut doomed, mut is_any_running) = (Vec::new(), false);
+        let mut used = UsedFiles::default();
+        let mut given_up = UsedFiles::default();
+        let mut doomed = Vec::new();
+        let mut is_any_running = false;
         for (name, folder) in target.backups().await? {
             if folder.is_complete || !self.names.contains(&name) {
                 is_any_running |= !folder.is_complete;

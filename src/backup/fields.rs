@@ -191,7 +191,8 @@ impl<'a> FieldUndo<'a> {
         only: &[String],
         later: &ChangedFields,
     ) -> Option<String> {
-        let (ThreeValues { from, to, now }, depth) = (values, depth(path));
+        let ThreeValues { from, to, now } = values;
+        let depth = depth(path);
         let is_chosen = only.is_empty() || only.iter().any(|field| contains(field, path));
         if !(is_chosen || only.iter().any(|field| contains(path, field)))
             || is_same(from, to, depth)
@@ -203,7 +204,9 @@ impl<'a> FieldUndo<'a> {
             Object::parse(json.or((!is_chosen).then_some("{}"))?).filter(|_| has_fields(path))
         };
         if let (Some(from), Some(to), Some(present)) = (object(from), object(to), object(now)) {
-            let (before, mut seen, mut fields) = (self.count, BTreeSet::new(), Vec::new());
+            let before = self.count;
+            let mut seen = BTreeSet::new();
+            let mut fields = Vec::new();
             for name in [&present, &from, &to]
                 .into_iter()
                 .flat_map(Object::names_in_order)

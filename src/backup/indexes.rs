@@ -133,7 +133,8 @@ async fn send(
     if indexes.is_empty() {
         return Ok(());
     }
-    let (path, body) = (format!("/v1/buckets/{bucket}"), json!({"indexes": indexes}));
+    let path = format!("/v1/buckets/{bucket}");
+    let body = json!({"indexes": indexes});
     let request = || client.request("PATCH", &path).json(&body);
     let response = send_between_transitions(client, bucket, request).await?;
     // The caller learns of a failed build when it waits for the index.

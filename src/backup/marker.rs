@@ -105,7 +105,8 @@ pub(crate) async fn wait_for_deletions(target: &BackupTarget) -> anyhow::Result<
     };
     let mut unchanged_since = BTreeMap::new();
     loop {
-        let (asked, mut is_any_running) = (Instant::now(), false);
+        let asked = Instant::now();
+        let mut is_any_running = false;
         let has_warned = !unchanged_since.is_empty();
         for marker in target.list(MARKERS).await?.into_iter().filter(is_marker) {
             let version = (marker.location.clone(), marker.last_modified, marker.e_tag);

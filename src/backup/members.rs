@@ -169,7 +169,8 @@ impl BackupMembers {
             .present
             .first()
             .with_context(|| format!("no node can take part: {}", describe_absent(&self.absent)))?;
-        let (checkpoint, hold) = (format!("/v1/checkpoints/{id}"), format!("/v1/holds/{id}"));
+        let checkpoint = format!("/v1/checkpoints/{id}");
+        let hold = format!("/v1/holds/{id}");
         let made = self.present.iter().map(|node| node.call::<CheckpointView>("PUT", &checkpoint));
         let made = try_join_all(made).await?;
         let UntypedBuckets { mut buckets, .. } = first.call("GET", "/v1/buckets").await?;
@@ -179,7 +180,8 @@ impl BackupMembers {
         // No bucket has this random name, so the response has the defaults.
         let defaults = first.call("GET", &format!("/v1/buckets/{id}")).await?;
         try_join_all(self.present.iter().map(|node| node.call::<HoldView>("GET", &hold))).await?;
-        let (mut nodes, mut groups) = (BTreeMap::new(), BTreeMap::new());
+        let mut nodes = BTreeMap::new();
+        let mut groups = BTreeMap::new();
         for (node, checkpoint) in self.present.iter().zip(made) {
             nodes.insert(node.id.clone(), checkpoint.tables);
             groups.insert(node.id.clone(), checkpoint.groups);

@@ -179,7 +179,8 @@ impl PropertyChange {
         if let (Some(PropertyStep::Set(saved)), Some(Value::Bool(true))) =
             (&mut self.step, self.changes.get("changes"))
         {
-            (saved["changes"], self.defers_changes) = (false.into(), true);
+            saved["changes"] = false.into();
+            self.defers_changes = true;
         }
     }
 

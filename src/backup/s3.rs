@@ -138,7 +138,9 @@ impl S3Server {
         store: &dyn ObjectStore,
         request: &impl AsyncFn(&dyn ObjectStore, Duration) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let (mut until, mut pause, mut patience) = (None, PAUSES.0, PATIENCE);
+        let mut until = None;
+        let mut pause = PAUSES.0;
+        let mut patience = PATIENCE;
         loop {
             let outcome = request(store, patience).await;
             if outcome.as_ref().err().is_none_or(|error| status_of(error).is_some()) {
@@ -193,7 +195,8 @@ pub(crate) fn status_of(error: &anyhow::Error) -> Option<u16> {
 }
 
 fn with_advice(error: anyhow::Error) -> anyhow::Error {
-    let (text, keys) = (in_one_line(&error), "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
+    let text = in_one_line(&error);
+    let keys = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
     let known = [
         ("UnknownIssuer", "name the server's certificate authority in AWS_CA_BUNDLE"),
         ("NoSuchBucket", "the bucket does not exist in S3"),

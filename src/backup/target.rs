@@ -185,7 +185,8 @@ impl BackupTarget {
             }
             None => {
                 self.call(S3Call::Other, async |store, patience| {
-                    let (mut objects, mut all) = (store.list(Some(&folder.into())), Vec::new());
+                    let mut objects = store.list(Some(&folder.into()));
+                    let mut all = Vec::new();
                     while let Some(object) = within(patience, objects.next()).await? {
                         all.extend(parse(object?));
                     }
@@ -251,7 +252,8 @@ impl BackupTarget {
             if self.folder().is_some() {
                 return Ok(Some(found.bytes().await?));
             }
-            let (mut pieces, mut content) = (found.into_stream(), BytesMut::new());
+            let mut pieces = found.into_stream();
+            let mut content = BytesMut::new();
             while let Some(piece) = within(patience, pieces.next()).await? {
                 content.extend_from_slice(&piece?);
             }

@@ -148,8 +148,8 @@ async fn a_stalled_deletion_keeps_the_files_of_a_new_backup() {
     assert!(tokio::time::timeout(Duration::from_millis(1_500), &mut deleting).await.is_err());
     create(&other, "2", "c", "shared").await;
     deleting.await.expect("it ends");
-    let (backups, files) =
-        (other.backups_in_order().await.expect("listed"), other.files().await.expect("listed"));
+    let backups = other.backups_in_order().await.expect("listed");
+    let files = other.files().await.expect("listed");
     assert!(backups.len() == 1 && other.is_whole(&backups[0], &files).await.expect("read"));
 }
 
@@ -188,8 +188,8 @@ async fn transient_failures_are_retried_for_ten_minutes() {
 #[tokio::test(start_paused = true)]
 async fn a_request_that_hangs_is_given_up() {
     let never = ThrottleConfig { wait_put_per_call: Duration::from_hours(24), ..<_>::default() };
-    let (target, began) =
-        (target_on(Arc::new(ThrottledStore::new(InMemory::new(), never))), Instant::now());
+    let target = target_on(Arc::new(ThrottledStore::new(InMemory::new(), never)));
+    let began = Instant::now();
     let failed = target.put(&plan_path("1"), Bytes::new()).await.expect_err("it hangs");
     assert!(failed.is::<Hanging>() && began.elapsed() < Duration::from_mins(20), "{failed:#}");
 }

@@ -187,7 +187,8 @@ impl Verification<'_> {
         let target = self.target;
         let bar = target.progress.meter(Work::Bytes("verified", bytes));
         let hashed = stream::iter(files).map(|(path, file)| async move {
-            let (name, content) = (file.name.clone(), target.get(path).await?);
+            let name = file.name.clone();
+            let content = target.get(path).await?;
             let hash = spawn_blocking(move || Some(hashes::of_content(&name, &content?))).await?;
             anyhow::Ok((path, file, hash))
         });
@@ -206,7 +207,8 @@ impl Verification<'_> {
     async fn foreign(&self, nodes: &BTreeSet<NodeId>) -> anyhow::Result<BTreeSet<Path>> {
         // List the files before reading the manifests. A concurrent backup stores its manifests first, so its files
         // can't look foreign.
-        let (files, mut used) = (self.target.files().await?, UsedFiles::default());
+        let files = self.target.files().await?;
+        let mut used = UsedFiles::default();
         for (name, folder) in self.target.backups().await? {
             self.target.add_used(&mut used, &name, &folder).await?;
         }

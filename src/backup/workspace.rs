@@ -110,7 +110,8 @@ impl Workspace {
         manifests: &[(NodeId, Manifest)],
     ) -> anyhow::Result<Vec<(NodeId, PathBuf)>> {
         self.has_downloads.set(target.folder().is_none());
-        let (mut folders, mut files) = (Vec::new(), Vec::new());
+        let mut folders = Vec::new();
+        let mut files = Vec::new();
         for (node, manifest) in manifests {
             let folder = self.folder.join("nodes").join(node.as_str());
             create_private(&folder)?;
@@ -171,7 +172,8 @@ impl Workspace {
 
     /// The buckets into which running restores write another moment of the same keys. Empty if `own` restores a backup.
     pub fn rivals(&self, own: &BegunRestore) -> BTreeSet<Bucket> {
-        let (ours, mut rivals) = (moments_in(&self.folder), BTreeSet::new());
+        let ours = moments_in(&self.folder);
+        let mut rivals = BTreeSet::new();
         for (other, folder) in self.others() {
             if own.moment_prefix.as_ref().is_some_and(|it| other.overlaps(&own.cluster_id, it))
                 && is_locked(&folder)

@@ -167,14 +167,16 @@ pub fn one_history(calls: &[ExactCall], expires: Expires) -> Result<(), Contradi
     let mut moments: Vec<(u64, usize)> = moments.flatten().collect();
     moments.sort_unstable();
     // The latest state that any completed call has seen, and the index of that call.
-    let (mut reached, mut reached_by) = (0, None);
+    let mut reached = 0;
+    let mut reached_by = None;
     let mut chosen = BTreeMap::new();
     for (time, at) in moments {
         let call = &calls[at];
         if time == call.ended {
             let state = chosen.remove(&at).filter(|_| call.is_answered()).unwrap_or(0);
             if state > reached {
-                (reached, reached_by) = (state, Some(at));
+                reached = state;
+                reached_by = Some(at);
             }
             continue;
         }
@@ -214,7 +216,8 @@ fn changes(
     if let Some(key) = at_the_end.keys().find(|key| expires(key)) {
         return Err(Contradiction::new(ExactFault::NotExpired, Some(key), [calls.len() - 1]));
     }
-    let (mut changes, mut taken) = (BTreeMap::new(), BTreeMap::new());
+    let mut changes = BTreeMap::new();
+    let mut taken = BTreeMap::new();
     for (at, call) in calls.iter().enumerate() {
         let Some(first) = first_revision(call, at_the_end) else { continue };
         for (revision, _) in (first..).zip(call.writes()) {
@@ -237,7 +240,8 @@ fn changes(
 
 impl<'a> BucketHistory<'a> {
     fn replay(calls: &'a [ExactCall], expires: Expires) -> Result<Self, Contradiction> {
-        let (writes, states) = (BTreeMap::new(), BTreeMap::new());
+        let writes = BTreeMap::new();
+        let states = BTreeMap::new();
         let mut history = Self { calls, expires, writes, states, causes: Vec::new() };
         for (first, change) in changes(calls, expires)? {
             let state = history.causes.len() + 1;
@@ -293,7 +297,9 @@ impl<'a> BucketHistory<'a> {
     /// writes, or `None` if its response does not fit.
     fn perform(&self, call: &ExactCall, state: usize, first: u64) -> Option<BucketModel> {
         [false, true].into_iter().find_map(|has_expired| {
-            let (mut written, mut refused, mut revision) = (BucketModel::new(), Vec::new(), first);
+            let mut written = BucketModel::new();
+            let mut refused = Vec::new();
+            let mut revision = first;
             for (place, ExactStep { key, deed, condition }) in call.steps.iter().enumerate() {
                 let now = written.get(key).copied().unwrap_or_else(|| self.key(key, state));
                 let is_gone = has_expired && (self.expires)(key) && !written.contains_key(key);
@@ -359,7 +365,8 @@ impl<'a> BucketHistory<'a> {
             );
         }
         let missed = self.writes.keys().find_map(|key| {
-            let (model, seen) = (self.key(key, reached), call.seen(key)?);
+            let model = self.key(key, reached);
+            let seen = call.seen(key)?;
             let is_older = seen.revision < model.revision && !self.shows(key, model, seen);
             Some((key, self.writer(key, reached).filter(|_| is_older)?))
         });

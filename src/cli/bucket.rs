@@ -303,7 +303,8 @@ fn render<'a>(buckets: impl IntoIterator<Item = (&'a Bucket, &'a BucketView<Stri
     let names = ["R", "W", "RESOLVE", "SLOPPY"].into_iter();
     let names = names.chain(optional.iter().map(|(name, ..)| *name)).chain(["GROUP BY"]);
     columns.extend(names.map(|name| (name, Align::Left)));
-    let (mut table, mut notes) = (Table::new(columns), String::new());
+    let mut table = Table::new(columns);
+    let mut notes = String::new();
     for (bucket, view) in buckets {
         let BucketView { n, r, w, resolve, sloppy, group_by, dropping, .. } = view;
         let mut row = vec![bucket.to_string(), n.to_string(), r.to_string(), w.to_string()];

@@ -62,7 +62,8 @@ pub(super) async fn census(client: &Client) -> anyhow::Result<Value> {
 /// Says how many keys a bucket has, as in "its 3 keys". Fails only if no node responds.
 pub(super) async fn describe_keys(client: &Client, bucket: &Bucket) -> anyhow::Result<String> {
     let counting = async {
-        let (mut pages, mut count) = (Pages::new(client.clone(), bucket, None), 0);
+        let mut pages = Pages::new(client.clone(), bucket, None);
+        let mut count = 0;
         while let Some(page) = pages.next(MAX_KEYS).await? {
             count += page.keys.len() as u64;
             if count > MAX_LISTED {
@@ -109,7 +110,8 @@ fn render(found: &BucketsView<String>) -> String {
 }
 
 pub(super) async fn clear(args: &ClearArgs) -> anyhow::Result<()> {
-    let (client, bucket) = (args.node.client()?, &args.bucket);
+    let client = args.node.client()?;
+    let bucket = &args.bucket;
     let sites = site::list::join(site::list::fetch(&client, bucket).await?);
     if !sites.is_empty() {
         tell!(

@@ -41,7 +41,8 @@ pub(super) struct DropArgs {
 }
 
 pub(super) async fn run(args: &DropArgs) -> anyhow::Result<()> {
-    let (client, bucket) = (args.node.client()?, &args.bucket);
+    let client = args.node.client()?;
+    let bucket = &args.bucket;
     if !args.consent.yes {
         ask(&client, bucket).await?;
     }
@@ -91,7 +92,9 @@ async fn is_unused(client: &Client, bucket: &Bucket) -> anyhow::Result<bool> {
 /// Waits until the cluster's count of finished drops reaches this drop's sequence number. A missing `dropping` field is
 /// no proof of the end, because the node may not have heard of the drop yet.
 async fn wait(client: &Client, bucket: &Bucket, dropping: DroppingView) -> anyhow::Result<()> {
-    let (number, mut running, mut printed) = (dropping.number, Some(dropping), String::new());
+    let number = dropping.number;
+    let mut running = Some(dropping);
+    let mut printed = String::new();
     loop {
         match running.filter(|it| it.number == number).map(|it| describe(bucket, &it)) {
             Some(state) if state == printed => {}
@@ -120,7 +123,8 @@ async fn finished_drops(client: &Client) -> anyhow::Result<u64> {
 
 /// Begins the drop. A request whose outcome is unknown is not sent again: it might drop keys that were written since.
 async fn begin(client: &Client, bucket: &Bucket) -> anyhow::Result<BucketView<String>> {
-    let (path, mut attempts) = (format!("/v1/buckets/{bucket}/drop"), 1);
+    let path = format!("/v1/buckets/{bucket}/drop");
+    let mut attempts = 1;
     loop {
         let answer = send(client.request("POST", &path)).await?;
         if serde_json::from_slice::<Value>(&answer.body).is_ok_and(|it| it["maybe_applied"] == true)

@@ -131,7 +131,8 @@ fn make_for_node(args: &NodeCertArgs) -> anyhow::Result<Outcome> {
     let wanted =
         Wanted { kind: Kind::Node, name: id.as_str(), addresses: &addresses, days: args.days };
     let (certificate, key) = args.folder.make(&wanted)?;
-    let (certificate, key) = (absolute(&certificate)?, absolute(&key)?);
+    let certificate = absolute(&certificate)?;
+    let key = absolute(&key)?;
     let mut tls = toml::Table::new();
     tls.insert("certificate".into(), certificate.into());
     tls.insert("key".into(), key.into());
@@ -199,7 +200,8 @@ impl Folder {
     }
 
     fn authority(&self) -> anyhow::Result<Authority> {
-        let (certificate, key) = (self.file(AUTHORITY), self.key_file(AUTHORITY));
+        let certificate = self.file(AUTHORITY);
+        let key = self.key_file(AUTHORITY);
         let read = |path: &Path| {
             fs::read(path).with_context(|| {
                 let path = path.display();
@@ -248,7 +250,8 @@ impl Folder {
         issued: &Issued,
         key: &PrivateKey,
     ) -> anyhow::Result<(PathBuf, PathBuf)> {
-        let (certificate, key_file) = (self.file(name), self.key_file(name));
+        let certificate = self.file(name);
+        let key_file = self.key_file(name);
         let there = [&certificate, &key_file].into_iter().find(|file| file.exists());
         if let Some(file) = there.filter(|_| !self.force) {
             let why = format!("{} is there already; --force replaces it", file.display());

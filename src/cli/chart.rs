@@ -46,8 +46,9 @@ pub(super) struct Page<'a> {
 /// # Errors
 /// A chart that the library can't draw.
 pub(super) fn render(page: &Page<'_>) -> anyhow::Result<String> {
-    let (title, throughput, latency) =
-        (page.title, throughput(page.points)?, latency(page.points)?);
+    let title = page.title;
+    let throughput = throughput(page.points)?;
+    let latency = latency(page.points)?;
     let escape = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     Ok(format!(
         "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n\

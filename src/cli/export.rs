@@ -296,11 +296,14 @@ struct ExportFile {
 /// Opens a file without changing its contents.
 fn open(path: &Path, is_fresh: bool) -> anyhow::Result<ExportFile> {
     let file = private::file_options().read(true).truncate(false).open(path)?;
-    let (mut next, mut end) = (None, 0);
+    let mut next = None;
+    let mut end = 0;
     if is_fresh {
         return Ok(ExportFile { file, next, end });
     }
-    let (mut reader, mut at, mut line) = (BufReader::new(&file), 0, Vec::new());
+    let mut reader = BufReader::new(&file);
+    let mut at = 0;
+    let mut line = Vec::new();
     loop {
         line.clear();
         let read = reader.read_until(b'\n', &mut line)?;

@@ -131,6 +131,8 @@ pub(super) fn has_colours() -> bool {
 
 /// Overwrites the screen line by line, to avoid flicker.
 pub(super) fn redrawn(text: &str) -> String {
-    let (to_top, clear_line, clear_below) = ("\x1b[H", "\x1b[K\n", "\x1b[J");
+    let to_top = "\x1b[H";
+    let clear_line = "\x1b[K\n";
+    let clear_below = "\x1b[J";
     format!("{to_top}{}{clear_below}", text.replace('\n', clear_line))
 }

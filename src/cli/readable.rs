@@ -65,7 +65,9 @@ async fn write_all(
     } else {
         ("[".into(), "\n]\n")
     };
-    let (mut output, mut text, mut keys) = (BufWriter::new(output), Vec::from(head), 0);
+    let mut output = BufWriter::new(output);
+    let mut text = Vec::from(head);
+    let mut keys = 0;
     while let Some(page) = pages.next(MAX_KEYS).await? {
         for view in page.keys {
             let entry = readable(Entry::try_from(view)?)?;

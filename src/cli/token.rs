@@ -279,7 +279,8 @@ mod tests {
     #[test]
     fn the_last_admin_token_is_detected_without_counting_node_tokens() {
         let own = token("1", "admin-token of node-1", &["read", "write", "admin"]);
-        let (ada, ci) = (token("2", "ada", &["admin"]), token("3", "ci", &["read"]));
+        let ada = token("2", "ada", &["admin"]);
+        let ci = token("3", "ci", &["read"]);
         let all = [own.clone(), ada.clone(), ci.clone()];
         assert!(is_last_admin(&ada, &all) && !is_last_admin(&ci, &all));
         let all = [own, ada.clone(), ci, token("4", "bob", &["admin"])];

@@ -136,7 +136,8 @@ async fn gather(args: &TopArgs) -> anyhow::Result<ClusterTop> {
         response.map_err(|_| anyhow!("no response within {PATIENCE:?}"))?
     };
     let responses = join_all(nodes.iter().map(|node| ask(node))).await;
-    let (mut tops, mut missing) = (Vec::new(), Vec::new());
+    let mut tops = Vec::new();
+    let mut missing = Vec::new();
     for (node, response) in nodes.iter().zip(responses) {
         match response {
             Ok(top) => tops.push(top),
@@ -216,7 +217,8 @@ fn rates(heading: &'static str, rows: &[impl RatesRow]) -> String {
         ["READS/S", "WRITES/S", "READ KIB/S", "WRITTEN KIB/S"].map(|name| (name, Align::Right));
     let mut table = Table::new([&[(heading, Align::Left)], &numbers[..]].concat());
     for row in rows {
-        let ([reads, writes, read_bytes, written_bytes], (first, key)) = (row.rates(), row.name());
+        let [reads, writes, read_bytes, written_bytes] = row.rates();
+        let (first, key) = row.name();
         let numbers = [reads, writes, read_bytes / 1_024.0, written_bytes / 1_024.0];
         let numbers =
             numbers.map(|rate| Cell::from(format!("{rate:.*}", if rate < 1.0 { 2 } else { 1 })));

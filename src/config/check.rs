@@ -163,7 +163,8 @@ fn ports(settings: &Settings, findings: &mut Findings) {
             findings.clash(key, message);
         }
     }
-    let (http, peer) = (settings.http, settings.peer);
+    let http = settings.http;
+    let peer = settings.peer;
     let same_host =
         http.ip() == peer.ip() || http.ip().is_unspecified() || peer.ip().is_unspecified();
     if same_host && http.port() == peer.port() && http.port() != 0 {
@@ -191,7 +192,8 @@ fn formation(settings: &mut Settings, findings: &mut Findings) {
 }
 
 fn duplicates(settings: &Settings, findings: &mut Findings) {
-    let (mut ids, mut peers) = (BTreeSet::new(), BTreeSet::new());
+    let mut ids = BTreeSet::new();
+    let mut peers = BTreeSet::new();
     for node in &settings.initial_nodes {
         if !ids.insert(&node.id) {
             let message = format!("lists the id {} twice; each node needs its own", node.id);

@@ -317,7 +317,8 @@ fn traces(mut section: Section<'_>) -> TraceSettings {
 
 fn tls(mut section: Section<'_>) -> TlsSettings {
     let mut peer = section.take_section("peer");
-    let (peer_certificate, peer_key) = (peer.take("certificate"), peer.take("key"));
+    let peer_certificate = peer.take("certificate");
+    let peer_key = peer.take("key");
     peer.finish();
     let tls = TlsSettings {
         certificate: section.take("certificate"),
@@ -379,7 +380,8 @@ fn initial_node(root: &mut Section<'_>, key: String, item: Sourced) -> Option<In
         return node;
     }
     let mut section = root.section_of(key, item);
-    let (id, peer) = (section.take_required("id"), section.take_required("peer"));
+    let id = section.take_required("id");
+    let peer = section.take_required("peer");
     let zone = section.take("zone").unwrap_or_default();
     let weight = section.take("weight").unwrap_or_default();
     section.finish();
@@ -388,7 +390,8 @@ fn initial_node(root: &mut Section<'_>, key: String, item: Sourced) -> Option<In
 
 fn initial_node_of_text(text: &str) -> Option<InitialNode> {
     let (id, peer) = text.split_once('=')?;
-    let (id, peer) = (id.trim().parse().ok()?, peer.trim().parse().ok()?);
+    let id = id.trim().parse().ok()?;
+    let peer = peer.trim().parse().ok()?;
     Some(InitialNode { id, peer, zone: Default::default(), weight: Default::default() })
 }
 

@@ -169,7 +169,8 @@ impl Loaded {
         if connections < settings.max_connections
             && !["max_connections", "max_watchers"].iter().any(|key| self.given.contains(*key))
         {
-            (settings.max_connections, settings.max_watchers) = (connections, connections / 2);
+            settings.max_connections = connections;
+            settings.max_watchers = connections / 2;
         }
     }
 }

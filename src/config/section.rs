@@ -27,7 +27,8 @@ impl Findings {
 
     /// Reports a setting that conflicts with another one.
     pub(super) fn clash(&mut self, key: &str, message: String) {
-        let (origin, key) = (self.origin(key), key.to_owned());
+        let origin = self.origin(key);
+        let key = key.to_owned();
         self.errors.push(SettingError { origin, key, problem: Problem::Clash(message) });
     }
 }

@@ -321,7 +321,8 @@ impl TlsSettings {
     /// The TLS files of this node; `None` without TLS.
     pub fn files(&self, node: &NodeId) -> Option<Files> {
         let pair = |certificate: &Option<PathBuf>, key: &Option<PathBuf>| {
-            let (certificate, key) = (certificate.clone()?, key.clone()?);
+            let certificate = certificate.clone()?;
+            let key = key.clone()?;
             Some(PairFiles { certificate, key })
         };
         let clients = pair(&self.certificate, &self.key)?;

@@ -134,7 +134,8 @@ fn other_encodings_are_reported_and_a_byte_order_mark_is_ignored() {
     let text = "id = 'a'\n";
     let utf16 =
         |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
-    let (little, big) = (utf16(u16::to_le_bytes), utf16(u16::to_be_bytes));
+    let little = utf16(u16::to_le_bytes);
+    let big = utf16(u16::to_be_bytes);
     for bytes in
         [&little, &big, &[b"\xff\xfe", &little[..]].concat(), &[b"\xfe\xff", &big[..]].concat()]
     {
@@ -367,7 +368,8 @@ fn a_secret_is_shown_nowhere() {
 #[test]
 fn a_secret_can_be_replaced_step_by_step() {
     let secrets = |toml: &str| settings(toml).cluster_secrets;
-    let (old, new) = ("an old secret of 16", "a new secret of 16 ");
+    let old = "an old secret of 16";
+    let new = "a new secret of 16 ";
     assert!(secrets("").is_empty());
     assert_eq!(secrets(&format!("cluster.secret = '{old}'")).len(), 1);
     let both = secrets(&format!("cluster.secret = ['{new}', '{old}', '']"));

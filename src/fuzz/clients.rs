@@ -241,12 +241,13 @@ fn check_operation(operation: &Operation<'_>) {
         BatchMethod::Post => ("POST", format!(",\"edit\":{}", String::from_utf8_lossy(value))),
         BatchMethod::Put => ("PUT", format!(",\"value\":\"{}\"", STANDARD.encode(value))),
     };
-    let (bucket, key64) = (serde_json::Value::from(&*said.bucket), URL_SAFE_NO_PAD.encode(key));
+    let bucket = serde_json::Value::from(&*said.bucket);
+    let key64 = URL_SAFE_NO_PAD.encode(key);
     let line = format!(
         "{{\"method\":\"{method}\",\"bucket\":{bucket},\"key64\":\"{key64}\"{value_field}}}"
     );
-    let (line, memory) =
-        (Bytes::from(format!("{{\"operations\":[{line}]}}")), Memory::new(64 << 20));
+    let line = Bytes::from(format!("{{\"operations\":[{line}]}}"));
+    let memory = Memory::new(64 << 20);
     let (again, _) = request::read(&line, Form::Whole, &memory.clients).expect("a valid line");
     assert!(
         again[0].key == *key && again[0].value == *value && again[0].said.bucket == said.bucket

@@ -26,7 +26,8 @@ pub(super) static TARGETS: [Target; 1] = [Target {
 
 /// Parses the input both as a value and as a query's `equal` condition. The query must find the value.
 fn read_terms(input: &[u8]) -> ParsedShape {
-    let (body, key) = (Bytes::copy_from_slice(input), Key::new(b"k\0".to_vec()).expect("valid"));
+    let body = Bytes::copy_from_slice(input);
+    let key = Key::new(b"k\0".to_vec()).expect("valid");
     let index = IndexDefinition::new(&["/0", "/1", "/2", "/3"], false).expect("valid");
     let nested = IndexDefinition::new(&["/1/a/0", ""], false).expect("valid");
     let terms =

@@ -90,7 +90,8 @@ impl Corpus {
     /// Picks the shorter of two random inputs. Long inputs are slow to parse, and seldom find more bugs.
     fn any(&mut self) -> &[u8] {
         let [one, other] = [0, 1].map(|_| self.random.random_range(0..self.kept.len()));
-        let (one, other) = (&self.kept[one], &self.kept[other]);
+        let one = &self.kept[one];
+        let other = &self.kept[other];
         if one.len() < other.len() { one } else { other }
     }
 

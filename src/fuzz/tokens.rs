@@ -85,7 +85,8 @@ pub(super) static TARGETS: [Target; 6] = [
 
 /// The content of an invitation: its fields one after the other.
 fn invitation() -> Vec<u8> {
-    let (peers, nodes) = (vec!["node-1:7071"], vec!["https://node-1:7070"]);
+    let peers = vec!["node-1:7071"];
+    let nodes = vec!["https://node-1:7070"];
     let fields = (7_u64, "node-4", peers, nodes, vec![[1_u8; 32]], [7_u8; 32]);
     postcard::to_vec(&fields).expect("plain data always encodes")
 }
@@ -111,7 +112,8 @@ fn path() -> KeyPath {
 }
 
 fn read_context(bytes: &[u8]) -> ParsedShape {
-    let (path, key) = (path(), key());
+    let path = path();
+    let key = key();
     if let Ok(text) = text(bytes)
         && let Ok(context) = ContextToken::open(text, &path, &key)
     {
@@ -129,10 +131,13 @@ fn read_context(bytes: &[u8]) -> ParsedShape {
 }
 
 fn read_cursor(bytes: &[u8]) -> ParsedShape {
-    let (bucket, prefix) = (path().bucket, Bytes::from_static(b"a/"));
+    let bucket = path().bucket;
+    let prefix = Bytes::from_static(b"a/");
     let selection =
         Selection { bucket, prefix, start: Bytes::new(), end: None, order: Order::Ascending };
-    let (of, key, cluster) = ((&selection, None), key(), ClusterId::new(1));
+    let of = (&selection, None);
+    let key = key();
+    let cluster = ClusterId::new(1);
     let foreign = text(bytes).map(|text| Cursor::open(text, of, (&key, cluster), 0));
     assert!(!matches!(foreign, Ok(Ok(_))), "an unsigned cursor was accepted");
     let cursor: Cursor = postcard::from_bytes(bytes).map_err(|_| shape("no cursor"))?;

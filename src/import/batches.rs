@@ -206,7 +206,8 @@ mod tests {
     async fn a_batch_with_many_siblings_does_not_wait_for_more_entries() {
         let sibling = Entry { value: Some("A".repeat(1 << 20)), ..Entry::default() };
         let entry = Entry { key: Some("k".into()), versions: vec![sibling; 9], ..Entry::default() };
-        let ((sender, found), (_ended, ended)) = (mpsc::channel(1), watch::channel(0));
+        let (sender, found) = mpsc::channel(1);
+        let (_ended, ended) = watch::channel(0);
         sender.send(Ok(FoundEntry::of_backup(entry, 1))).await.unwrap();
         let mut batches = Batches::new(found, 0, ended, NodeClock::local());
         let batch = futures_util::FutureExt::now_or_never(batches.next()).flatten();

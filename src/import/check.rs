@@ -124,7 +124,8 @@ impl Limits {
         if versions.len() <= 1 {
             return Ok(());
         }
-        let (count, most) = (versions.len() as u64, self.node.max_siblings);
+        let count = versions.len() as u64;
+        let most = self.node.max_siblings;
         ensure!(
             count <= most,
             "it has {count} versions; the node takes at most {most} (max_siblings)"

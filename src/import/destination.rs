@@ -89,7 +89,8 @@ impl Destination {
         }
         let batches =
             stream::unfold(batches, async |mut batches| Some((batches.next().await?, batches)));
-        let (this, writer) = (&self, &writer);
+        let this = &self;
+        let writer = &writer;
         let writes = batches.map(|batch| async move {
             let mut batch = batch.map_err(before_batch)?;
             let Batch { entries, expired, repeats, last, memory_bytes, .. } = batch;

@@ -63,7 +63,8 @@ impl Replacing {
         (client, bucket, level): (&Client, &Bucket, Option<Level>),
         batch: &mut Batch,
     ) -> anyhow::Result<RemovedKeys> {
-        let (mut keys, mut removed) = (Vec::new(), RemovedKeys::default());
+        let mut keys = Vec::new();
+        let mut removed = RemovedKeys::default();
         for (key, writes) in &mut batch.writes {
             match self {
                 Self::Everything => break,
@@ -114,7 +115,8 @@ impl Replacing {
                 !matches!(found, Ok(KeyInBucket::Present(present)) if present.equals(writes)),
             );
         }
-        let (first, lists) = (&writes[0], self == Self::NothingButListing);
+        let first = &writes[0];
+        let lists = self == Self::NothingButListing;
         let condition = match found.as_ref().map_err(|error| anyhow!("{}: {error}", first.place))? {
             KeyInBucket::Deleted if lists || self == (Self::Continuing { revives: false }) => {
                 return Ok(false);
@@ -231,7 +233,8 @@ async fn read_each(
     keys: &[Key],
     mut found: impl FnMut(&Key, anyhow::Result<KeyInBucket>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let (reads, mut large) = (keys.iter().map(|key| read_of(bucket, key)).collect(), Vec::new());
+    let reads = keys.iter().map(|key| read_of(bucket, key)).collect();
+    let mut large = Vec::new();
     let ended = |at: usize, result| match result {
         OperationResult::Failed(failed) if failed.status == 413 => {
             large.push(&keys[at]);

@@ -70,7 +70,8 @@ impl Progress {
         let file = path.and_then(|path| {
             let about = path.metadata().ok()?;
             let modified = about.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
-            let (bytes, modified_ms) = (about.len(), modified.as_millis());
+            let bytes = about.len();
+            let modified_ms = modified.as_millis();
             let fresh = KeptProgress {
                 cluster: target.cluster.to_owned(),
                 bucket: target.bucket.clone(),

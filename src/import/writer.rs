@@ -123,7 +123,8 @@ impl Writer {
             // An exact bucket would have replayed an earlier try. In other buckets, that try may be on a replica that is
             // out of reach.
             if write.is_in_doubt && !self.is_exact {
-                let (key, bucket) = (write.quoted_key(), &self.bucket);
+                let key = write.quoted_key();
+                let bucket = &self.bucket;
                 note!(
                     self.client,
                     "key {key} of {bucket} has another value, but an earlier try may have written it too"
@@ -143,7 +144,8 @@ impl Writer {
         for write in left.iter().filter_map(VecDeque::front) {
             write.put_line(&mut lines, &self.bucket, self.import)?;
         }
-        let (lines, path) = (Bytes::from(lines), format!("/v1/batch?{}", self.parameters));
+        let lines = Bytes::from(lines);
+        let path = format!("/v1/batch?{}", self.parameters);
         // Retries are safe, because each write has an idempotency key.
         let request = || {
             let request = self.client.request("POST", &path).repeatable();
@@ -211,7 +213,8 @@ fn settle(
     conflicting: &mut Vec<Write>,
     sets_aside: bool,
 ) -> anyhow::Result<(usize, Option<anyhow::Error>)> {
-    let (mut done, mut refused) = (0, None);
+    let mut done = 0;
+    let mut refused = None;
     for (writes, result) in left.iter_mut().zip(results.results) {
         let OperationResult::Failed(failed) = result else {
             writes.pop_front();

@@ -60,7 +60,8 @@ impl Distribution {
             ("latest", []) => Some(Self::Latest),
             ("hot-set", []) => Some(Self::HotSet { keys: 20, requests: 80 }),
             ("hot-set", [keys, requests]) => {
-                let (keys, requests) = (keys.parse().ok()?, requests.parse().ok()?);
+                let keys = keys.parse().ok()?;
+                let requests = requests.parse().ok()?;
                 let is_percent = |number| (1..=100).contains(&number);
                 (is_percent(keys) && is_percent(requests))
                     .then_some(Self::HotSet { keys, requests })
@@ -113,7 +114,8 @@ impl Keys {
     /// Like `new`, but each insert takes `step` consecutive keys.
     pub(super) fn in_steps(first: u64, count: u64, step: u64) -> Arc<Self> {
         let end = first + count;
-        let (next, inserted) = (end.into(), end.into());
+        let next = end.into();
+        let inserted = end.into();
         Arc::new(Self {
             first,
             step,
@@ -180,7 +182,8 @@ impl Chooser {
     }
 
     pub(crate) fn choose(&self, rng: &mut StdRng) -> u64 {
-        let (first, end) = (self.keys.first, self.keys.end());
+        let first = self.keys.first;
+        let end = self.keys.end();
         let rank = |zipf: &Zipf<f64>, rng: &mut StdRng| (zipf.sample(rng) as u64).max(1) - 1;
         match (self.distribution, &self.popularity) {
             (Distribution::Latest, Some(zipf)) => end - 1 - rank(zipf, rng).min(end - 1 - first),
@@ -263,7 +266,8 @@ mod tests {
             left -= share;
         }
         for (key, expected) in expected.iter().enumerate() {
-            let (found, expected) = (share(&found[key..=key]), expected + left / 100.0);
+            let found = share(&found[key..=key]);
+            let expected = expected + left / 100.0;
             assert!((found - expected).abs() < 0.005, "{key}: {found}, not {expected}");
         }
         let hottest = found[(first[0] % 100) as usize];
@@ -273,7 +277,8 @@ mod tests {
     #[test]
     fn a_key_is_chosen_only_once_all_before_it_are_inserted() {
         let keys = Keys::new(0, 1);
-        let (first, second) = (keys.begin_insert(), keys.begin_insert());
+        let first = keys.begin_insert();
+        let second = keys.begin_insert();
         keys.end_insert(second);
         assert_eq!(keys.end(), 1);
         keys.end_insert(first);

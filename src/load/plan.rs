@@ -76,7 +76,8 @@ impl Plan {
     pub fn to_load_in_batches(&self, first: u64, count: u64) -> Vec<(Self, u64)> {
         let is_small = self.values.sizes().longest() <= LONGEST_IN_BATCHES;
         let batches = if is_small { count / BATCH_KEYS } else { 0 };
-        let (in_batches, alone) = (batches * BATCH_KEYS, count - batches * BATCH_KEYS);
+        let in_batches = batches * BATCH_KEYS;
+        let alone = count - batches * BATCH_KEYS;
         let keys = Keys::in_steps(first, 0, BATCH_KEYS);
         let runs = [
             (self.to_insert(Operation::InsertBatch, keys, batches), BATCH_KEYS),

@@ -34,7 +34,8 @@ pub struct Target {
 impl Target {
     /// Targets a bucket with the nodes' default consistency levels.
     pub fn with_defaults(bucket: Bucket) -> Self {
-        let (read_query, write_query) = (String::new(), String::new());
+        let read_query = String::new();
+        let write_query = String::new();
         Self { bucket, read_query, write_query, access: Access::default() }
     }
 }
@@ -150,7 +151,8 @@ impl Requests {
     /// Lists keys, starting at `first`.
     pub fn list(&mut self, first: u64) -> &[u8] {
         self.bytes.clear();
-        let (path, end) = (&self.page, &self.page_end);
+        let path = &self.page;
+        let end = &self.page_end;
         write!(self.bytes, "{path}{first:08}{end}\r\n").expect("in-memory write");
         &self.bytes
     }

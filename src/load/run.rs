@@ -138,7 +138,9 @@ pub fn run(
     let (report, events) = channel();
     let (begin, period) = watch::channel(None);
     let threads = (0..plan.thread_count()).map(|thread| {
-        let (plan, report, stop) = (plan.clone(), report.clone(), stop.clone());
+        let plan = plan.clone();
+        let report = report.clone();
+        let stop = stop.clone();
         let worker = Worker { plan, thread, left: Arc::clone(&left), stop, report };
         start(worker, period.clone())
     });

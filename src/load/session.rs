@@ -345,7 +345,8 @@ mod tests {
             values.write(key, 100, &mut rng, &mut value);
             STANDARD.encode(value)
         };
-        let (one, other) = (encoded(7), encoded(8));
+        let one = encoded(7);
+        let other = encoded(8);
         let body = |first: &str, second: &str| {
             format!(
                 r#"{{"failed":1,"results":[{{"status":200,"value":"{first}"}},

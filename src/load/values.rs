@@ -69,7 +69,8 @@ impl ValueSizes {
 
     fn parse(text: &str) -> Option<Self> {
         if let Some((from, to)) = text.split_once('-') {
-            let (from, to) = (from.parse().ok()?, to.parse().ok()?);
+            let from = from.parse().ok()?;
+            let to = to.parse().ok()?;
             return (from <= to).then_some(Self::Between(from..=to));
         }
         if !text.contains(':') {
@@ -172,7 +173,8 @@ impl Values {
     }
 
     fn write_json(&self, place: usize, size: usize, term: u64, into: &mut Vec<u8>) {
-        let (first, more) = (place - place % FIELD_BYTES, size - LEAST_JSON_BYTES as usize);
+        let first = place - place % FIELD_BYTES;
+        let more = size - LEAST_JSON_BYTES as usize;
         into.extend_from_slice(format!(r#"{{"term":"{term:016x}","#).as_bytes());
         into.extend_from_slice(&self.pool[first..first + more - more % FIELD_BYTES]);
         into.extend_from_slice(br#""rest":""#);
@@ -222,7 +224,8 @@ impl Values {
 /// Appends the bytes that follow from a key and a seed. The generator is SplitMix64, which never changes and is faster
 /// than the network.
 fn append_random(key: u64, seed: u32, length: usize, into: &mut Vec<u8>) {
-    let (start, mut state) = (into.len(), key.rotate_left(32) ^ u64::from(seed));
+    let start = into.len();
+    let mut state = key.rotate_left(32) ^ u64::from(seed);
     let run = if seed % 2 == 1 { REPEATS } else { 1 };
     into.resize(start + length.next_multiple_of(8 * run), 0);
     for words in into[start..].as_chunks_mut::<8>().0.chunks_exact_mut(run) {
@@ -277,7 +280,8 @@ mod tests {
 
     #[test]
     fn values_repeat_no_bytes_unless_they_are_to_compress() {
-        let (mut rng, sizes) = (StdRng::seed_from_u64(3), ValueSizes::fixed(12 + 320_000));
+        let mut rng = StdRng::seed_from_u64(3);
+        let sizes = ValueSizes::fixed(12 + 320_000);
         for (values, distinct) in
             [(Values::new(sizes.clone()), 80_000), (Values::compressible(sizes), 20_000)]
         {
@@ -316,10 +320,11 @@ mod tests {
 
     #[test]
     fn json_values_have_their_length_and_a_term() {
-        let (values, mut rng) =
-            (Values::json(ValueSizes::Between(0..=200)), StdRng::seed_from_u64(1));
+        let values = Values::json(ValueSizes::Between(0..=200));
+        let mut rng = StdRng::seed_from_u64(1);
         for _ in 0..500 {
-            let (size, mut value) = (values.choose_size(&mut rng), Vec::new());
+            let size = values.choose_size(&mut rng);
+            let mut value = Vec::new();
             values.write(1, size, &mut rng, &mut value);
             let json: serde_json::Value = serde_json::from_slice(&value).expect("it is JSON");
             assert!(value.len() == size && json["term"].is_string());

@@ -210,7 +210,8 @@ impl Ticker<'_> {
             interval: Box::new(interval),
             cpu: now.saturating_sub(self.cpu),
         });
-        (self.number, self.cpu) = (self.number + 1, now);
+        self.number += 1;
+        self.cpu = now;
     }
 }
 

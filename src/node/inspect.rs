@@ -72,7 +72,8 @@ impl Node {
     /// Computes the rows of all indexes from the records, and returns where those on disk differ.
     pub async fn wrong_index_rows(&self) -> Vec<String> {
         let Some(layout) = self.layout.get() else { return Vec::new() };
-        let (features, mut wrong) = (&layout.state.features, Vec::new());
+        let features = &layout.state.features;
+        let mut wrong = Vec::new();
         let mut left: BTreeMap<_, _> = self.all(Space::Index).await.into_iter().collect();
         for index in features.indexed().flat_map(|(_, indexes)| indexes) {
             left.remove(&IndexRows(index.id).progress());
@@ -83,8 +84,8 @@ impl Node {
             else {
                 continue;
             };
-            let (indexes, is_document) =
-                (features.indexes(&path.bucket), features.has_documents(&path.bucket));
+            let indexes = features.indexes(&path.bucket);
+            let is_document = features.has_documents(&path.bucket);
             for ((id, position), expires_ms) in
                 RecordRows::of(&record, &path.key, indexes, is_document).expiries
             {
@@ -106,7 +107,8 @@ impl Node {
     pub async fn wrong_trees(&self) -> Vec<String> {
         let shape = self.layout.shape();
         let mut wrong = Vec::new();
-        let (mut trees, mut left) = (BTreeMap::new(), BTreeMap::new());
+        let mut trees = BTreeMap::new();
+        let mut left = BTreeMap::new();
         for (key, value) in self.all(Space::Trees).await {
             left.insert(key, value);
         }

@@ -30,7 +30,8 @@ impl Node {
     /// `replaces` is set, and otherwise becomes their sibling.
     pub async fn write_alone(&self, path: KeyPath, new: New, replaces: bool) -> Option<Carried> {
         let place = Place::new(self.layout.get()?.state.vnode_of(&path), path);
-        let (edit, terms) = (LoneWrite { new, replaces }, ChangeOptions::default());
+        let edit = LoneWrite { new, replaces };
+        let terms = ChangeOptions::default();
         let (changed, committing) = self.replica.change(&place, edit, &terms).await.ok()?;
         committing.await.ok()?;
         changed.carried

@@ -328,7 +328,8 @@ impl Growing {
 
     /// Resets the used bytes for a new attempt, but keeps the share.
     pub(super) fn begin(&mut self) {
-        (self.used_bytes, self.lacking_bytes) = (0, None);
+        self.used_bytes = 0;
+        self.lacking_bytes = None;
     }
 
     /// Reserves more bytes. False if they are not free; the caller must then drop the data that it has read.

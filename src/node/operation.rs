@@ -172,7 +172,8 @@ pub struct Write {
 impl Write {
     /// A PUT or a DELETE without an `Idempotency-Key`, with the bucket's `ttl`.
     pub fn new(mutation: Mutation, terms: RequestOptions) -> Self {
-        let (kind, lifespan) = (WriteKind::Whole, Lifespan::OfBucket);
+        let kind = WriteKind::Whole;
+        let lifespan = Lifespan::OfBucket;
         Self { mutation, kind, intent: None, sender: None, lifespan, terms }
     }
 

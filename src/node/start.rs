@@ -214,7 +214,9 @@ impl Node {
         let Seams {
             store, transport, clock, random, metrics, release, process, instruments, ..
         } = seams;
-        let (has_lost_data, rebuilds, doubts) = (seams.has_lost_data, seams.rebuild, seams.doubts);
+        let has_lost_data = seams.has_lost_data;
+        let rebuilds = seams.rebuild;
+        let doubts = seams.doubts;
         let directory = Directory::new(&*store);
         let mut opened = directory
             .open(&settings.id, settings.durability, &random, (release, clock.wall_ms()))
@@ -447,7 +449,8 @@ impl Node {
                 true => Err(StartError::NobodyToRebuildFrom),
             };
         }
-        let (settings, opened) = (&self.runtime.settings, &self.runtime.opened);
+        let settings = &self.runtime.settings;
+        let opened = &self.runtime.opened;
         let first = &self.first_state;
         if let Some(renewal) = opened.renewal.as_ref().filter(|renewal| renewal.folder.is_some()) {
             return first.form_of_folders(renewal).await;
@@ -488,7 +491,8 @@ impl Node {
         match Layout::new(StampedState::new(state), &identity.node, identity.incarnation, None) {
             Ok(layout) => {
                 let layout = Arc::new(layout);
-                let (trees, shape) = (&self.replica.trees, Shape::of(layout.state.partitions));
+                let trees = &self.replica.trees;
+                let shape = Shape::of(layout.state.partitions);
                 if !trees.load_saved(shape, !self.has_lost_data && self.doubts.are_none()).await {
                     trees.mark_unread(self.transfer.kept_vnodes(&layout));
                 }

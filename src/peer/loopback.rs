@@ -338,11 +338,13 @@ impl Transport for LoopbackTransport {
             return;
         }
         let message = message.bytes;
-        let (network, direction) = (self.network.clone(), self.direction(to));
+        let network = self.network.clone();
+        let direction = self.direction(to);
         let route = network.state.lock().begin_send(&direction, &message);
         let Route::Arrives(passage) = route else { return };
         for delay in passage.again.into_iter().chain([passage.delay]) {
-            let (network, direction) = (network.clone(), direction.clone());
+            let network = network.clone();
+            let direction = direction.clone();
             tokio::spawn(network.deliver(direction, delay, message.clone()));
         }
     }
@@ -377,12 +379,14 @@ async fn call(
         Route::Lost => {}
         Route::Arrives(passage) => {
             let exchange = |passage, sender| {
-                let (network, direction) = (open.network.clone(), open.direction.clone());
+                let network = open.network.clone();
+                let direction = open.direction.clone();
                 tokio::spawn(network.exchange(direction, passage, request.clone(), sender));
             };
             if let Some(delay) = passage.again {
                 let passage = Passage { delay, again: None, breaks: None };
-                let (network, direction) = (open.network.clone(), open.direction.clone());
+                let network = open.network.clone();
+                let direction = open.direction.clone();
                 tokio::spawn(network.exchange_again(direction, passage, request.clone()));
             }
             exchange(passage, sender);

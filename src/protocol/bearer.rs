@@ -114,8 +114,8 @@ mod tests {
         for wrong in ["", "starling_", "starling__", &text[1..], short, &long, " starling_1_2"] {
             assert!(BearerToken::parse(wrong).is_none(), "{wrong:?}");
         }
-        let (lower, capital) =
-            (token(1, 0xab).reveal(), token(1, 0xab).reveal().replace("ab", "AB"));
+        let lower = token(1, 0xab).reveal();
+        let capital = token(1, 0xab).reveal().replace("ab", "AB");
         assert!(BearerToken::parse(&lower).is_some() && BearerToken::parse(&capital).is_none());
     }
 

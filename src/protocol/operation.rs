@@ -461,7 +461,8 @@ fn too_few_up(reached: &Reached) -> String {
 }
 
 fn without_leader(reached: &Reached) -> String {
-    let (Acks { required, n, .. }, up) = (reached.acks, up(reached));
+    let Acks { required, n, .. } = reached.acks;
+    let up = up(reached);
     match up < usize::from(required) {
         true => format!(
             "this exact bucket has no leader: it needs {required} of its {n} replicas, and {up} are up"

@@ -130,7 +130,9 @@ impl PullNote {
     pub fn after_page(mut self, page: PulledPage) -> Self {
         let position =
             if page.era == 0 { page.next } else { format!("{}/{}", page.era, page.next) };
-        (self.pages, self.failures, self.position) = (self.pages + 1, 0, Some(position));
+        self.pages += 1;
+        self.failures = 0;
+        self.position = Some(position);
         self.failing_ms = None;
         if page.is_reset {
             self.copy_ms = Some(0);
@@ -144,7 +146,9 @@ impl PullNote {
     #[must_use]
     pub fn after_rejoin_step(mut self) -> Self {
         self.copy_ms.get_or_insert(0);
-        (self.pages, self.failures, self.failing_ms) = (self.pages + 1, 0, None);
+        self.pages += 1;
+        self.failures = 0;
+        self.failing_ms = None;
         self.with_trouble(None)
     }
 

@@ -110,7 +110,8 @@ impl CheckpointReader {
             ColumnFamilyDescriptor::new(space.name(), options::family(space, &shared))
         });
         let db = DB::open_cf_descriptors_read_only(database, folder, families, false);
-        let (db, values) = (db.map_err(failed)?, ValueFiles::new(folder, &shared).map_err(failed)?);
+        let db = db.map_err(failed)?;
+        let values = ValueFiles::new(folder, &shared).map_err(failed)?;
         Ok(Self { db: Arc::new(db), values: Arc::new(values) })
     }
 

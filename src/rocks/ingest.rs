@@ -74,8 +74,8 @@ impl Inner {
     pub(super) async fn add_file(self: Arc<Self>, file: PreparedFile) -> Result<(), CommitError> {
         let inner = Arc::clone(&self);
         let added = self.read(move |database| {
-            let (family, mut options) =
-                (database.family(file.space), IngestExternalFileOptions::default());
+            let family = database.family(file.space);
+            let mut options = IngestExternalFileOptions::default();
             options.set_move_files(true);
             let _adding = database.adding_files().lock();
             let add =

@@ -88,7 +88,8 @@ impl LargeReads {
         key: &[u8],
         reading: BoxFuture<'static, Result<T, ReadError>>,
     ) -> BoxFuture<'static, Result<T, ReadError>> {
-        let (reads, lane) = (Arc::clone(self), xxh3_64(key) as usize % LANES);
+        let reads = Arc::clone(self);
+        let lane = xxh3_64(key) as usize % LANES;
         Box::pin(async move {
             let (mut done, found) = oneshot::channel();
             tokio::spawn(async move {
@@ -148,7 +149,8 @@ mod tests {
     #[tokio::test]
     async fn only_as_many_reads_run_as_fit_the_budget_and_at_least_one() {
         for (bytes, at_once) in [(8 * MIB, 4), (100 * MIB, 1)] {
-            let (reads, counts) = (reads(0), Arc::default());
+            let reads = reads(0);
+            let counts = Arc::default();
             assert!(!reads.take_turns());
             reads.note_written(bytes);
             let all: Vec<_> = (0..40_u8).map(|key| read(&reads, &[key], &counts)).collect();
@@ -162,7 +164,8 @@ mod tests {
 
     #[tokio::test]
     async fn another_key_overtakes_the_reads_of_a_hot_key() {
-        let (reads, counts) = (reads(100 * MIB), Arc::default());
+        let reads = reads(100 * MIB);
+        let counts = Arc::default();
         let _hot: Vec<_> = (0..40).map(|_| read(&reads, b"hot", &counts)).collect();
         let other = read(&reads, b"other", &counts).await.expect("it ends");
         assert!(other.expect("it is read").0 <= 2);

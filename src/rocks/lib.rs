@@ -166,7 +166,8 @@ impl RocksStore {
         if let Recovery::CutShort(cause) = &recovery {
             tracing::error!(%cause, dir = %dir.display(), "the store's log is damaged: commits are lost");
         }
-        let (database, inlets) = (Arc::new(database), Inlets::default());
+        let database = Arc::new(database);
+        let inlets = Inlets::default();
         for file in &inventory.missing {
             let path = dir.join(&file.name);
             inlets.notices.lock().push(FileNotice { condition: FileCondition::GivenUp, path });
@@ -356,7 +357,8 @@ impl Inner {
 
     /// Starts serving queued reads on a blocking thread, once `slots` has a free permit.
     fn call_reader(self: &Arc<Self>, runtime: &Handle, shift: Shift) {
-        let (inner, runtime_of_others) = (Arc::clone(self), runtime.clone());
+        let inner = Arc::clone(self);
+        let runtime_of_others = runtime.clone();
         let slots = Arc::clone(&self.slots);
         drop(runtime.spawn(read::blocking(slots, move || {
             inner.read_waiting(&runtime_of_others, shift);
@@ -634,7 +636,8 @@ impl Store for RocksStore {
     }
 
     fn write_file(&self, name: &str, part: FilePart) -> BoxFuture<'_, io::Result<()>> {
-        let (dir, name) = (self.folder().clone(), name.to_owned());
+        let dir = self.folder().clone();
+        let name = name.to_owned();
         Box::pin(async {
             spawn_blocking(move || operator_files::write(dir.held(), &name, &part)).await?
         })

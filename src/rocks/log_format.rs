@@ -43,7 +43,8 @@ pub(super) fn append(log: &mut Vec<u8>, mut record: &[u8]) {
         log.extend_from_slice(&(piece.len() as u16).to_le_bytes());
         log.push(kind);
         log.extend_from_slice(piece);
-        (is_first, record) = (false, rest);
+        is_first = false;
+        record = rest;
         if record.is_empty() {
             return;
         }

@@ -34,7 +34,8 @@ pub(super) fn is_known_family(family: &str) -> bool {
 pub(super) fn known_in(dir: &Path) -> (FeatureLevel, Vec<ColumnFamilyDescriptor>) {
     // Ignore errors: either there is no database yet, or opening it will fail too.
     let present = DB::list_cf(&Options::default(), dir).unwrap_or_default();
-    let (mut highest, mut markers) = (FeatureLevel::default(), Vec::new());
+    let mut highest = FeatureLevel::default();
+    let mut markers = Vec::new();
     for level in Release::claimed().level.up_to() {
         if let Some(name) = name(level).filter(|name| present.contains(name)) {
             highest = level;
@@ -59,7 +60,8 @@ pub(crate) const SYNC_NOTES_SINCE: FeatureLevel = FeatureLevel::new(5);
 pub(super) async fn put(store: &RocksStore, level: FeatureLevel) -> Result<(), CommitError> {
     let shared = store.inner.shared.clone();
     let made = store.inner.read(move |database| {
-        let (db, _creating) = (database.db(), database.creating().lock());
+        let db = database.db();
+        let _creating = database.creating().lock();
         if level >= SYNC_NOTES_SINCE
             && let Err(error) = ensure_file(database.folder().held(), SYNCED_FILE)
         {

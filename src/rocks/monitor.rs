@@ -119,7 +119,8 @@ impl Monitor {
 
     /// Starts the thread that watches until [`Monitor::stop`]. Do not join it: the disk may hang.
     pub(super) fn start(self: &Arc<Self>, queue: &Arc<Queue>) -> io::Result<JoinHandle<()>> {
-        let (monitor, queue) = (Arc::clone(self), Arc::clone(queue));
+        let monitor = Arc::clone(self);
+        let queue = Arc::clone(queue);
         thread::Builder::new().name("store-monitor".into()).spawn(move || monitor.run(&queue))
     }
 
@@ -224,7 +225,8 @@ impl Monitor {
     }
 
     fn run(&self, queue: &Queue) {
-        let (mut next_trial, mut is_logged) = (Instant::now() + TRY_EVERY, false);
+        let mut next_trial = Instant::now() + TRY_EVERY;
+        let mut is_logged = false;
         loop {
             self.trying_since.store(self.now(), Ordering::Relaxed);
             match free_bytes(self.folder.held()) {

@@ -52,7 +52,8 @@ pub(super) fn open(
     let dir = inventory.folder.held();
     give_up_missing(inventory)?;
     let free = free_bytes(dir).map_err(|error| io_error(dir, &error))?;
-    let (is_full, mut given_up) = (free < options.min_free_bytes, BTreeSet::new());
+    let is_full = free < options.min_free_bytes;
+    let mut given_up = BTreeSet::new();
     let values = ValueFiles::new(dir, shared).map_err(|error| io_error(dir, &error))?;
     let values = Arc::new(values);
     let database = loop {
@@ -226,7 +227,8 @@ fn open_with(
 
 /// Classifies an error by its text, because RocksDB reports causes only as text. Tests pin the matched texts.
 pub(super) fn open_error(dir: &Path, error: &rocksdb::Error) -> OpenError {
-    let (dir, cause) = (PathBuf::from(dir), EngineError::new(error));
+    let dir = PathBuf::from(dir);
+    let cause = EngineError::new(error);
     let text: &str = error.as_ref();
     match error.kind() {
         // The file system, usually a network one, does not support locks.

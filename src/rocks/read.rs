@@ -174,7 +174,8 @@ pub(super) fn walk_at(
     order: Order,
     limit: ScanLimit,
 ) -> Result<Page, ReadError> {
-    let (mut page, _pin) = (PageBuilder::new(limit), database.values().pin());
+    let mut page = PageBuilder::new(limit);
+    let _pin = database.values().pin();
     prepare(database, space);
     // Each new iterator would sort the recent digests again.
     if space == Space::Trees && order == Order::Ascending && snapshot.is_none() && ranges.len() > 1
@@ -234,7 +235,8 @@ pub(super) fn scan_each(
     prepare(database, space);
     let _pin = database.values().pin();
     let mut shared = SharedIterator::new(database, space, ranges, options);
-    let (mut read, mut count) = (Vec::new(), 0);
+    let mut read = Vec::new();
+    let mut count = 0;
     for range in ranges {
         if count >= enough {
             break;
@@ -354,7 +356,8 @@ mod tests {
     #[test]
     fn a_bucket_is_listed_without_most_of_the_large_values_beside_it() {
         const VNODES: u32 = 24;
-        let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
+        let dir = tempfile::tempdir().expect("room");
+        let options = RocksOptions::default();
         let shared = SharedOptions::new(&options);
         let database = open_database(dir.path(), &options, &shared);
         let vnode = |partition| VnodeId {
@@ -396,10 +399,12 @@ mod tests {
 
     #[test]
     fn many_short_ranges_skip_each_deleted_key_once() {
-        let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
+        let dir = tempfile::tempdir().expect("room");
+        let options = RocksOptions::default();
         let shared = SharedOptions::new(&options);
         let database = open_database(dir.path(), &options, &shared);
-        let (db, trees) = (database.db(), database.family(Space::Trees));
+        let db = database.db();
+        let trees = database.family(Space::Trees);
         let key = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
         for number in 0..10_000 {
             let written = match number {

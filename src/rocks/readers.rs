@@ -136,7 +136,8 @@ impl Shift {
             Some(_) => state.reading += 1,
             None => state.called -= 1,
         }
-        (self.is_reading, self.is_over) = (next.is_some(), next.is_none());
+        self.is_reading = next.is_some();
+        self.is_over = next.is_none();
         next
     }
 

@@ -275,7 +275,8 @@ mod tests {
     #[test]
     fn a_write_is_cached_once_it_is_visible() {
         let cache = RecordCache::new(0);
-        let (first, second) = (put("k", "1"), put("k", "2"));
+        let first = put("k", "1");
+        let second = put("k", "2");
         change(&cache, &first);
         assert_eq!(value_of(&cache, "k"), Some(Some("1".into())));
         let written = cache.change([&first, &second].into_iter(), || {

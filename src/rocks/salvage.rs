@@ -55,7 +55,8 @@ pub(super) fn replace(
 ) -> Result<(), OpenError> {
     clear(dir).map_err(|error| io_error(dir, &error))?;
     let live = database.db().live_files().map_err(|error| engine_error(dir, &error))?;
-    let (mut open, mut replaced) = (damaged, BTreeMap::new());
+    let mut open = damaged;
+    let mut replaced = BTreeMap::new();
     while let Some(number) = open.pop_first() {
         // The file may be gone: it was compacted after all, or replaced before a crash.
         let Some(file) = live.iter().find(|file| number_of(file) == Some(number)) else { continue };
@@ -139,7 +140,8 @@ fn take_out<'a>(
 ) -> Result<(), OpenError> {
     let families =
         DB::list_cf(&Options::default(), dir).map_err(|error| engine_error(dir, &error))?;
-    let (mut doubts, mut removed) = (Vec::new(), Vec::new());
+    let mut doubts = Vec::new();
+    let mut removed = Vec::new();
     for file in files {
         doubts.push(doubt_of(dir, file)?);
         // Column families are listed in the order of their numbers, and none is ever dropped.
@@ -188,7 +190,8 @@ fn save(
     let path = dir.join(format!("{NEW_FILE}.sst"));
     let mut writer = SstFileWriter::create(&options);
     writer.open(&path).map_err(failed)?;
-    let (mut copied, mut is_empty) = (Ok(()), true);
+    let mut copied = Ok(());
+    let mut is_empty = true;
     for (first, last) in readable.parts_of(&doubt.first, &doubt.last) {
         readable.walk(&first, &last, |key, value| {
             copied = std::mem::replace(&mut copied, Ok(())).and_then(|()| writer.put(key, value));
@@ -239,7 +242,8 @@ pub(super) fn doubts(dir: &Path) -> io::Result<Vec<Doubtful>> {
 }
 
 fn engine_error(dir: &Path, error: &rocksdb::Error) -> OpenError {
-    let (dir, cause) = (dir.into(), EngineError::new(error));
+    let dir = dir.into();
+    let cause = EngineError::new(error);
     match error.kind() {
         rocksdb::ErrorKind::Corruption => OpenError::Corrupt { dir, cause },
         _ => OpenError::Io { dir, cause },

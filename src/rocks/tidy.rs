@@ -197,10 +197,12 @@ mod tests {
     /// Disabling file deletions imitates a read that keeps replaced files alive.
     #[test]
     fn replaced_files_are_deleted_without_another_write() {
-        let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
+        let dir = tempfile::tempdir().expect("room");
+        let options = RocksOptions::default();
         let shared = SharedOptions::new(&options);
         let database = open_database(dir.path(), &options, &shared);
-        let (db, records) = (database.db(), database.family(Space::Records));
+        let db = database.db();
+        let records = database.family(Space::Records);
         db.disable_file_deletions().expect("it can be asked for");
         // Interleave the keys. If the files did not overlap, the compaction would move them instead of replacing them.
         for keys in ["ac", "bd"] {

@@ -113,8 +113,10 @@ impl WriterThreads {
             (Arc::clone(sweeps), Upkeep::start(&committer, monitor, sweeps, min_free_bytes)?);
         let value_writer = values.start(database, queue, monitor)?;
         let syncer = if durability == Durability::Interval {
-            let (database, counters) = (Arc::clone(database), Arc::clone(counters));
-            let (monitor, dirty) = (Arc::clone(monitor), Arc::clone(&dirty));
+            let database = Arc::clone(database);
+            let counters = Arc::clone(counters);
+            let monitor = Arc::clone(monitor);
+            let dirty = Arc::clone(&dirty);
             let run = move || sync_at_intervals(&database, &counters, &monitor, &dirty);
             Some(thread::Builder::new().name("store-sync".into()).spawn(run)?)
         } else {
@@ -351,7 +353,8 @@ fn sync_at_intervals(
     dirty: &Dirty,
 ) {
     while dirty.wait_until_due() {
-        let (started, sequence) = (Instant::now(), database.db().latest_sequence_number());
+        let started = Instant::now();
+        let sequence = database.db().latest_sequence_number();
         let synced = monitor.sync(database);
         counters.count_sync(started);
         match synced {

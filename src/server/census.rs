@@ -53,8 +53,10 @@ pub(super) fn register_census(
     clock: Arc<dyn Clock>,
     background: &Handle,
 ) {
-    let (samples, scraped) = (Arc::new(Mutex::new(Vec::new())), Arc::new(Notify::new()));
-    let (published, wanted) = (Arc::clone(&samples), Arc::clone(&scraped));
+    let samples = Arc::new(Mutex::new(Vec::new()));
+    let scraped = Arc::new(Notify::new());
+    let published = Arc::clone(&samples);
+    let wanted = Arc::clone(&scraped);
     let gauges = metrics.clone();
     background.spawn(async move {
         loop {
@@ -77,8 +79,8 @@ pub(super) fn register_census(
 
 impl Census {
     async fn of(store: &dyn Store, clock: &dyn Clock) -> Result<Self, ReadError> {
-        let (mut census, mut cursor) =
-            (Self::default(), store.cursor(Space::Outlines, KeyRange::all()));
+        let mut census = Self::default();
+        let mut cursor = store.cursor(Space::Outlines, KeyRange::all());
         let mut begun = Instant::now();
         while let Some(entries) = cursor.next_page(PAGE).await? {
             let now_ms = clock.wall_ms();

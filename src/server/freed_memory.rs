@@ -34,7 +34,8 @@ fn watch(most_bytes: u64) {
 fn taken_bytes() -> Option<u64> {
     let pages = std::fs::read_to_string("/proc/self/statm").ok()?;
     let mut pages = pages.split(' ').skip(1).map(|count| count.parse::<u64>().ok());
-    let (resident, of_files) = (pages.next()??, pages.next()??);
+    let resident = pages.next()??;
+    let of_files = pages.next()??;
     Some(resident.saturating_sub(of_files) * page_size() as u64)
 }
 

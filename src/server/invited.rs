@@ -91,7 +91,8 @@ pub async fn accept(invitation: &Invitation, settings: &Settings) -> anyhow::Res
     let authority =
         proven((&certificate, &key), &authority, (&invitation.node, &invitation.authority))
             .context("the responding node is not in the cluster that the invitation names")?;
-    let (mark, basics) = (mark_of(&invitation.id), basics(invitation));
+    let mark = mark_of(&invitation.id);
+    let basics = basics(invitation);
     let keep = move || keep(&dir, (&mark, basics), &[&certificate, &key, &authority]);
     tokio::task::spawn_blocking(keep).await??;
     tracing::info!(node = %invitation.node, "the invitation was redeemed: this node has a certificate");
@@ -147,7 +148,8 @@ async fn redeem(invitation: &Invitation, redemption: &Redemption) -> anyhow::Res
         .connect_timeout(CONNECT_WITHIN)
         .timeout(ANSWER_WITHIN)
         .build()?;
-    let (mut why, mut is_refused) = ("it names no node".to_owned(), false);
+    let mut why = "it names no node".to_owned();
+    let mut is_refused = false;
     for node in &invitation.nodes {
         // Try both schemes: a node may be migrating to or from TLS.
         for scheme in ["https", "http"] {

@@ -440,7 +440,8 @@ impl Running {
         register_memory_samples(&metrics, &node);
         register_time_samples(&metrics, &node);
         let checkpoints = NodeCheckpoints::open(&node, store, background.handle()).await;
-        let (settings, store) = (Arc::clone(settings), Arc::clone(store));
+        let settings = Arc::clone(settings);
+        let store = Arc::clone(store);
         Ok(Self {
             settings,
             node,

@@ -17,7 +17,8 @@ pub(super) fn register_samples(
     store: &Arc<RocksStore>,
     transport: &Arc<HttpTransport>,
 ) {
-    let (store, transport) = (Arc::clone(store), Arc::clone(transport));
+    let store = Arc::clone(store);
+    let transport = Arc::clone(transport);
     metrics.register_samples(move || {
         let mut samples = storage_samples(&*store);
         samples.extend(transport.statistics().iter().flat_map(peer_samples));
@@ -41,7 +42,8 @@ pub(super) fn register_time_samples(metrics: &Metrics, node: &Arc<Node>) {
     let node = Arc::downgrade(node);
     metrics.register_samples(move || {
         let Some(node) = node.upgrade() else { return Vec::new() };
-        let (now_ms, seconds) = (node.own_clock_ms(), |ms: u64| ms as f64 / 1_000.0);
+        let now_ms = node.own_clock_ms();
+        let seconds = |ms: u64| ms as f64 / 1_000.0;
         let mut samples = vec![
             Sample::gauge("clock_seconds", "The node's clock, in seconds since 1970", seconds(now_ms)),
             Sample::gauge(

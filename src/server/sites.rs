@@ -196,7 +196,8 @@ async fn read_body(
     most_bytes: usize,
     silence: Duration,
 ) -> Result<Vec<u8>, SiteFailure> {
-    let (mut chunks, mut body) = (pin!(chunks), Vec::new());
+    let mut chunks = pin!(chunks);
+    let mut body = Vec::new();
     while let Some(chunk) = within(silence, chunks.try_next()).await? {
         if body.len() + chunk.len() > most_bytes {
             return Err(SiteFailure::TooLarge(format!(

@@ -434,7 +434,8 @@ impl Client {
         number: usize,
         work: impl FnOnce(Arc<Node>) -> BoxFuture<'static, ClientAnswer>,
     ) -> Result<ClientAnswer, NoAnswer> {
-        let (name, machine) = (self.world.key_name(step.key), step.node);
+        let name = self.world.key_name(step.key);
+        let machine = step.node;
         let asked = format!("{name} -> node-{} {:?} {:?}", machine + 1, step.call, step.level);
         self.world.note(self.number, number, &asked);
         sleep(Duration::from_millis(self.random.random_range(0..2))).await;

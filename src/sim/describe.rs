@@ -10,7 +10,8 @@ const SPOKEN: MessageVersions = Release::THIS.messages;
 
 /// Formats a network message.
 pub(crate) fn message(from: &PeerAddress, to: &PeerAddress, bytes: &[u8]) -> String {
-    let (from, to) = (node(from), node(to));
+    let from = node(from);
+    let to = node(to);
     let what = if let Ok(envelope) = decode::<Envelope>(bytes, SPOKEN) {
         request(&envelope.request)
     } else if decode::<Gossip>(bytes, SPOKEN).is_ok() {

@@ -198,7 +198,8 @@ impl fmt::Debug for SimDisk {
 impl DiskState {
     fn draw(&mut self, range: impl FnOnce(&DiskFaults) -> &RangeInclusive<Duration>) -> Duration {
         let range = range(&self.faults).clone();
-        let (least, most) = (range.start().as_micros() as u64, range.end().as_micros() as u64);
+        let least = range.start().as_micros() as u64;
+        let most = range.end().as_micros() as u64;
         let drawn = if least < most { self.random.random_range(least..=most) } else { least };
         Duration::from_micros(drawn)
     }

@@ -77,7 +77,8 @@ fn ms(ms: u64) -> Duration {
 }
 
 fn terms(level: Level, timeout: Duration, number: u128) -> RequestOptions {
-    let (deadline, request_id) = (Instant::now() + timeout, RequestId::from_random(number));
+    let deadline = Instant::now() + timeout;
+    let request_id = RequestId::from_random(number);
     RequestOptions {
         level: Some(level),
         sloppy: Some(false),
@@ -139,8 +140,8 @@ impl Editors {
 
     /// Reads all keys through all nodes of a cluster that has converged, and checks all reads.
     pub(crate) async fn finish(&self) -> Vec<Violation> {
-        let (world, keys) =
-            (&self.shared.world, Vec::from_iter(self.shared.stories.lock().keys().copied()));
+        let world = &self.shared.world;
+        let keys = Vec::from_iter(self.shared.stories.lock().keys().copied());
         for key in keys {
             for machine in world.in_service() {
                 self.shared.read(machine.number, key, Level::Quorum).await;
@@ -159,7 +160,8 @@ impl Editors {
 
 impl Shared {
     async fn work(self: Arc<Self>, editor: u64) {
-        let (world, mut is_set_up) = (&self.world, false);
+        let world = &self.world;
+        let mut is_set_up = false;
         let mut random = StdRng::seed_from_u64(world.scenario.seed ^ 0xed17_0000 ^ editor);
         let mut sender = Sender(random.random());
         while !self.is_over.load(Ordering::Relaxed) {
@@ -203,7 +205,8 @@ impl Shared {
 
     /// Returns the document and its context, if there is one.
     async fn read(&self, node: usize, key: usize, level: Level) -> Option<(Bytes, String)> {
-        let (path, begun) = (self.world.path(key), Instant::now());
+        let path = self.world.path(key);
+        let begun = Instant::now();
         let get = Get { path, version: None, with_bodies: true, terms: terms(level, ms(2_000), 0) };
         let got =
             through(&self.world, node, |node| async move { node.get(get).await.ok() }).await?;
@@ -225,8 +228,8 @@ impl Shared {
     /// Reads a document, and writes it back unchanged with the read's context. This write must not change any counter.
     async fn put_back(&self, node: usize, key: usize, number: u64) {
         let Some((body, token)) = self.read(node, key, Level::One).await else { return };
-        let (path, content) =
-            (self.world.path(key), Content::Value(Value { body, ..Value::default() }));
+        let path = self.world.path(key);
+        let content = Content::Value(Value { body, ..Value::default() });
         let level = if number.is_multiple_of(2) { Level::One } else { Level::Quorum };
         through(&self.world, node, |node| async move {
             let seen = Seen::Token(node.open_context(&token, &path).ok()?);
@@ -276,7 +279,8 @@ impl Shared {
     /// Sends a write, and retries through other nodes. Each attempt gets its own deadline and request id.
     async fn deliver(&self, write: &Write, random: &mut StdRng) -> Delivery {
         let level = write.terms.level.expect("editors name their level");
-        let (mut end, mut doubts) = (WriteEnd::NotApplied, 0);
+        let mut end = WriteEnd::NotApplied;
+        let mut doubts = 0;
         for _ in 0..ATTEMPTS {
             let timeout =
                 ms(if random.random_bool(0.15) { random.random_range(1..20) } else { 2_000 });
@@ -301,7 +305,8 @@ impl Shared {
             });
             match writing.await {
                 Some(Ok(response)) => {
-                    let (is_quorum, is_sent_once) = (level == Level::Quorum, doubts == 0);
+                    let is_quorum = level == Level::Quorum;
+                    let is_sent_once = doubts == 0;
                     let end = WriteEnd::Acknowledged { is_quorum, is_sent_once };
                     return Delivery { end, doubts, response: Some(response) };
                 }

@@ -140,7 +140,9 @@ impl KeyEvidence {
     pub(crate) fn answered(&self) -> impl Iterator<Item = Answered<'_>> {
         self.attempts.iter().filter_map(|(number, attempt)| match &attempt.outcome {
             ClientOutcome::Read { shown, context, clock_ms, reach } => {
-                let (number, clock_ms, reach) = (*number, *clock_ms, *reach);
+                let number = *number;
+                let clock_ms = *clock_ms;
+                let reach = *reach;
                 Some(Answered { number, attempt, shown, context, clock_ms, reach })
             }
             _ => None,

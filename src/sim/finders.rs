@@ -48,8 +48,8 @@ struct Shared {
 }
 
 fn terms(level: Level, number: u128) -> RequestOptions {
-    let (deadline, request_id) =
-        (Instant::now() + Duration::from_secs(2), RequestId::from_random(number));
+    let deadline = Instant::now() + Duration::from_secs(2);
+    let request_id = RequestId::from_random(number);
     RequestOptions {
         level: Some(level),
         sloppy: Some(false),
@@ -103,7 +103,8 @@ impl Finders {
 
     /// Checks all queries, and the index rows. The cluster must have converged.
     pub(crate) async fn finish(&self) -> Vec<Violation> {
-        let (shared, mut violations) = (&self.shared, Vec::new());
+        let shared = &self.shared;
+        let mut violations = Vec::new();
         if shared.world.scenario.workload != Workload::Finders {
             return violations;
         }
@@ -201,15 +202,16 @@ impl Shared {
         } else {
             random.random_range(0..2)..random.random_range(2..TERMS)
         };
-        let (start, end) =
-            (Some(range.start.to_string().into()), Some(range.end.to_string().into()));
+        let start = Some(range.start.to_string().into());
+        let end = Some(range.end.to_string().into());
         let only_key = random.random_bool(0.15).then_some(PREFIXED_KEY);
         let index = IndexName::new(if only_key.is_some() { "p" } else { "i" }).expect("valid");
         let is_count = random.random_bool(0.25);
         let is_list = is_count && only_key.is_none() && range == (0..TERMS) && random.random();
         let asked = IndexQuery::new(index, &QueryParts { start, end, ..QueryParts::default() })
             .expect("valid");
-        let (is_reversed, limit) = (random.random(), [1, 2, 5, 100][random.random_range(0..4)]);
+        let is_reversed = random.random();
+        let limit = [1, 2, 5, 100][random.random_range(0..4)];
         let order = if is_reversed && !is_list { Order::Descending } else { Order::Ascending };
         let bucket = self.world.path(0).bucket;
         let selection =
@@ -225,20 +227,19 @@ impl Shared {
             results: Vec::new(),
             after: Vec::new(),
         };
-        let (keys, mut cursor) = (0..self.world.scenario.keys.len(), None);
+        let keys = 0..self.world.scenario.keys.len();
+        let mut cursor = None;
         while query.pages == 0 || cursor.is_some() {
             let terms = terms(Level::Quorum, random.random());
-            let (list, asked) = (
-                List {
-                    selection: selection.clone(),
-                    limit,
-                    with_values: !is_count,
-                    is_count,
-                    cursor,
-                    terms,
-                },
-                asked.clone(),
-            );
+            let list = List {
+                selection: selection.clone(),
+                limit,
+                with_values: !is_count,
+                is_count,
+                cursor,
+                terms,
+            };
+            let asked = asked.clone();
             let page = through(&self.world, node, |node| async move {
                 if is_list { node.list(list).await.ok() } else { node.find(list, asked).await.ok() }
             })
@@ -251,7 +252,8 @@ impl Shared {
                     .expect("a key of the run");
                 query.results.push((key, numbers_in(&listed.shown)));
             }
-            (query.pages, cursor) = (query.pages + 1, page.next);
+            query.pages += 1;
+            cursor = page.next;
         }
         for path in keys.map(|key| self.world.path(key)) {
             let get =

@@ -107,7 +107,8 @@ impl Handler for Inbox {
 
     fn receive(self: Arc<Self>, caller: &Caller, message: Bytes) {
         if let Some(node) = self.node.get() {
-            let (node, caller) = (Arc::clone(node), caller.clone());
+            let node = Arc::clone(node);
+            let caller = caller.clone();
             // A message to a paused process waits until it resumes, as requests do.
             tokio::spawn(self.process.run(async move { node.receive(&caller, message) }));
         }
@@ -231,7 +232,8 @@ impl Machine {
         let mut state = copy.state.lock();
         // The number of startups is part of the random seed. Change it, so that the copy and the original draw
         // different numbers.
-        (state.disk, state.starts) = (disk, 1 << 16);
+        state.disk = disk;
+        state.starts = 1 << 16;
         drop(state);
         Some(copy)
     }
@@ -323,7 +325,8 @@ impl Machine {
 
     /// Makes the store report at the next start that it has replaced a damaged file of this space.
     pub(crate) fn doubt_at_next_start(&self, space: Space) {
-        let (first, last) = (Bytes::new(), Bytes::from_static(&[0xff; 16]));
+        let first = Bytes::new();
+        let last = Bytes::from_static(&[0xff; 16]);
         self.state.lock().doubts.push(Doubtful { space, first, last });
     }
 
@@ -342,7 +345,8 @@ impl Machine {
         common: &Common,
     ) -> Result<(), StartError> {
         let Some((running, seams)) = self.switch_on(&settings, common) else { return Ok(()) };
-        let (slot, process) = (Arc::clone(&running.node), running.process.clone());
+        let slot = Arc::clone(&running.node);
+        let process = running.process.clone();
         let starting = async move {
             let node = Node::open(Arc::new(settings), seams).await?;
             let is_first = slot.set(Arc::clone(&node)).is_ok();
@@ -398,7 +402,8 @@ impl Machine {
             is_abandoned,
         };
         state.running = Some(running.clone());
-        let (process, node) = (running.process.clone(), Arc::clone(&running.node));
+        let process = running.process.clone();
+        let node = Arc::clone(&running.node);
         let inbox = Arc::new(Inbox { process, node });
         let release = self.release();
         let seams = Seams {
@@ -425,8 +430,10 @@ impl Machine {
     }
 
     fn instruments(&self, common: &Common, is_abandoned: Arc<AtomicBool>) -> Instruments {
-        let (history, number) = (common.history.clone(), self.number);
-        let (reads, discards) = (history.clone(), history.clone());
+        let history = common.history.clone();
+        let number = self.number;
+        let reads = history.clone();
+        let discards = history.clone();
         let on_untaken = Arc::clone(&common.on_untaken);
         Instruments {
             bug: common.bug,
@@ -449,8 +456,10 @@ impl Machine {
     }
 
     fn batch_witness(&self, common: &Common, is_abandoned: Arc<AtomicBool>) -> BatchWitness {
-        let (on_batch, number) = (Arc::clone(&common.on_batch), self.number);
-        let (first_state, key) = (Arc::clone(&self.first_state), MetaKey::ClusterState.to_bytes());
+        let on_batch = Arc::clone(&common.on_batch);
+        let number = self.number;
+        let first_state = Arc::clone(&self.first_state);
+        let key = MetaKey::ClusterState.to_bytes();
         Arc::new(move |batch| {
             if is_abandoned.load(Ordering::Relaxed) {
                 return;

@@ -140,13 +140,16 @@ impl Making<'_> {
     async fn disk_fault(&self, fault: &Fault) {
         let (node, change): (usize, fn(&mut DiskFaults)) = match *fault {
             Fault::DiskErrors { node, wedges: true } => (node, |faults| {
-                (faults.write_error, faults.wedge) = (0.05, 1.0);
+                faults.write_error = 0.05;
+                faults.wedge = 1.0;
             }),
             Fault::DiskErrors { node, .. } => (node, |faults| {
-                (faults.write_error, faults.refusal) = (0.2, 0.05);
+                faults.write_error = 0.2;
+                faults.refusal = 0.05;
             }),
             Fault::ReadErrors { node } => (node, |faults| {
-                (faults.miss, faults.read_error) = (0.5, 0.2);
+                faults.miss = 0.5;
+                faults.read_error = 0.2;
             }),
             Fault::SlowDisk { node } => (node, |faults| {
                 faults.sync = Duration::from_millis(20)..=Duration::from_millis(800);
@@ -228,7 +231,8 @@ impl Making<'_> {
     }
 
     async fn wake_up(&self, node: usize) {
-        let (world, machine) = (self.world, &self.world.machines[node]);
+        let world = self.world;
+        let machine = &self.world.machines[node];
         let copy = machine.snapshot();
         sleep(self.lasts).await;
         let Some(original) = machine.abandon() else { return };
@@ -250,7 +254,8 @@ impl Making<'_> {
     }
 
     async fn restore_all(&self, is_stopped: bool) {
-        let (machines, common) = (&self.world.machines, &self.world.common);
+        let machines = &self.world.machines;
+        let common = &self.world.common;
         if is_stopped {
             futures_util::future::join_all(machines.iter().map(|machine| machine.stop(common)))
                 .await;
@@ -266,7 +271,8 @@ impl Making<'_> {
     }
 
     async fn start_copy(&self, node: usize) {
-        let (world, original) = (self.world, &self.world.machines[node]);
+        let world = self.world;
+        let original = &self.world.machines[node];
         let running = || original.running()?.node();
         let phase = || Some(running()?.phase().borrow().clone());
         let first = running().map(|it| Arc::downgrade(&it));
@@ -324,7 +330,8 @@ impl Making<'_> {
         let network = &self.world.common.network;
         let directions = self.directions(fault);
         for (from, to) in &directions {
-            let (from, to) = (address(*from), address(*to));
+            let from = address(*from);
+            let to = address(*to);
             match fault {
                 Fault::Refuse { .. } => network.refuse(&from, &to),
                 Fault::SlowLink { delay_ms, .. } => {

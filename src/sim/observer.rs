@@ -272,7 +272,8 @@ impl ObserverState {
     fn versions_of(&mut self, path: &KeyPath, record: &Record) {
         let known = self.versions.entry(path.clone()).or_default();
         for version in record.versions() {
-            let (value, head) = (value_id(version), version.head());
+            let value = value_id(version);
+            let head = version.head();
             let is_named = !record.receipts().within(&[head.dot].into_iter().collect()).is_empty();
             let is_done_once = is_named && (head.origin == Origin::Plain || head.knew_replaced);
             let seen = SeenVersion { value, expires_ms: head.expires_ms, is_done_once, head };

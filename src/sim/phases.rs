@@ -187,7 +187,8 @@ async fn restart_if_needed(world: &Arc<World>, machine: &Arc<Machine>) {
         machine.end(super::disk::Ending::ProcessDied, &world.common);
     }
     if machine.running().is_none() {
-        let (world, number) = (Arc::clone(world), machine.number);
+        let world = Arc::clone(world);
+        let number = machine.number;
         tokio::spawn(async move { world.power_on(number).await });
         // Let the spawned task switch the machine on before the next check.
         tokio::task::yield_now().await;
@@ -227,7 +228,8 @@ fn why_unsettled(world: &World) -> Option<String> {
     if let Some(node) = leaves {
         let running = world.machines[node_number(&node.id)].running();
         let count = |space| running.as_ref().map(|r| r.disk.memory().entries(space).len());
-        let (records, hints) = (count(Space::Records), count(Space::Hints));
+        let records = count(Space::Records);
+        let hints = count(Space::Hints);
         return Some(format!("{} is still leaving: {records:?} records, {hints:?} hints", node.id));
     }
     let (late, _) = serving(world)

@@ -109,7 +109,8 @@ async fn play(world: &Arc<World>) -> RunOutcome {
             ..RunOutcome::default()
         };
     }
-    let (mut editors, mut finders) = (Editors::start(world), Finders::start(world));
+    let mut editors = Editors::start(world);
+    let mut finders = Finders::start(world);
     let mut sessions = SessionClients::start(world);
     let (mut violations, keys) =
         phases::play(world, &mut editors, &mut finders, &mut sessions).await;

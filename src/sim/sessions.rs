@@ -43,7 +43,8 @@ pub(crate) struct SessionClients {
 impl SessionClients {
     /// Starts a writer and a reader for each key, if the scenario has sessions.
     pub(crate) fn start(world: &Arc<World>) -> Self {
-        let (is_over, mut running) = (Arc::new(AtomicBool::new(false)), Vec::new());
+        let is_over = Arc::new(AtomicBool::new(false));
+        let mut running = Vec::new();
         for key in
             (0..world.scenario.keys.len()).filter(|_| world.scenario.workload == Workload::Sessions)
         {
@@ -137,7 +138,9 @@ struct SessionKnowledge {
 impl SessionKnowledge {
     fn learn(&mut self, token: Option<String>, numbers: BTreeMap<u64, Dot>) {
         self.gone.extend(self.last.keys().filter(|number| !numbers.contains_key(number)));
-        (self.token, self.last, self.failures) = (token, numbers, 0);
+        self.token = token;
+        self.last = numbers;
+        self.failures = 0;
     }
 }
 
@@ -222,8 +225,10 @@ impl SessionClient {
     /// `None` if the read has failed.
     async fn read(&mut self, node: usize) -> Option<Result<(), String>> {
         let asked = AskedFreshness::draw(self.known.token.as_deref(), &mut self.random);
-        let (horizon, has_session) = (asked.horizon(), asked.token.is_some());
-        let (path, id) = (self.path.clone(), self.random.random());
+        let horizon = asked.horizon();
+        let has_session = asked.token.is_some();
+        let path = self.path.clone();
+        let id = self.random.random();
         self.known.failures += u8::from(has_session);
         let reading = through(&self.world, node, |node| async move {
             let terms = asked.terms(&node, &path, id)?;

@@ -88,8 +88,10 @@ impl Trace {
         state.hash.update(&(bytes.len() as u64).to_le_bytes());
         state.hash.update(bytes);
         if self.detail >= least {
-            let (seconds, micros) = (now / 1_000_000, now % 1_000_000);
-            let (who, line) = (self.label(who), text());
+            let seconds = now / 1_000_000;
+            let micros = now % 1_000_000;
+            let who = self.label(who);
+            let line = text();
             writeln!(state.text, "{seconds:>3}.{:03}  {who:<8} {line}", micros / 1_000)
                 .expect("in-memory write");
         }

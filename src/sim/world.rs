@@ -299,7 +299,8 @@ fn watch_hints(observer: &Arc<Observer>, keeps_none: bool) -> KeptWitness {
 }
 
 fn watch_disks(observer: &Arc<Observer>, trace: &Trace) -> MachineWitness {
-    let (observer, trace) = (Arc::clone(observer), trace.clone());
+    let observer = Arc::clone(observer);
+    let trace = trace.clone();
     Arc::new(move |node, batch| {
         observer.saw(node, batch);
         let bytes = super::describe::batch_bytes(node, batch);

@@ -56,7 +56,8 @@ impl Batch {
 
     /// Removes the keys in `start..end`. An empty or reversed range is ignored.
     pub fn delete_range(&mut self, space: Space, start: impl Into<Bytes>, end: impl Into<Bytes>) {
-        let (start, end) = (start.into(), end.into());
+        let start = start.into();
+        let end = end.into();
         if start < end {
             self.push(BatchEntry::DeleteRange { space, start, end });
         }

@@ -51,7 +51,8 @@ impl<'a, S: Store + ?Sized> StoreCursor<'a, S> {
 
     /// Continues at `key`, which must lie behind the last key that was read.
     pub fn skip_to(&mut self, key: Bytes) {
-        (self.rest, self.is_done) = (self.rest.resume_at(key), false);
+        self.rest = self.rest.resume_at(key);
+        self.is_done = false;
     }
 
     /// Whether the last page has been read.
@@ -72,7 +73,8 @@ mod tests {
     }
 
     fn store_with(keys: &[&'static str]) -> Box<dyn Store> {
-        let (store, mut batch) = (MemoryStore::new(Durability::Sync), Batch::default());
+        let store = MemoryStore::new(Durability::Sync);
+        let mut batch = Batch::default();
         keys.iter().for_each(|key| batch.put(Space::Meta, Bytes::from(*key), Bytes::new()));
         now(store.commit(batch, Syncing::AsConfigured));
         Box::new(store)
@@ -92,7 +94,8 @@ mod tests {
     #[test]
     fn skipping_visits_the_first_key_of_each_prefix() {
         let store = store_with(&["a1", "a2", "b1", "d1", "d2", "e1"]);
-        let (mut cursor, mut firsts) = (store.cursor(Space::Meta, KeyRange::all()), Vec::new());
+        let mut cursor = store.cursor(Space::Meta, KeyRange::all());
+        let mut firsts = Vec::new();
         while let Some((key, _)) = now(cursor.next_entry()) {
             cursor.skip_to(vec![key[0] + 1].into());
             firsts.push(key);

@@ -354,12 +354,14 @@ pub trait Store: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Vec<Entries>, ReadError>> {
         const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
         Box::pin(async move {
-            let (mut read, mut count) = (Vec::new(), 0);
+            let mut read = Vec::new();
+            let mut count = 0;
             for range in ranges {
                 if count >= enough {
                     break;
                 }
-                let (mut entries, mut cursor) = (Vec::new(), StoreCursor::new(self, space, range));
+                let mut entries = Vec::new();
+                let mut cursor = StoreCursor::new(self, space, range);
                 while let Some(page) = cursor.next_page(PAGE).await? {
                     entries.extend(page);
                 }
@@ -380,7 +382,8 @@ pub trait Store: Send + Sync + 'static {
     ) -> BoxFuture<'_, Vec<Result<Option<Bytes>, ReadError>>> {
         Box::pin(async move {
             self.warm(space, keys.clone()).await;
-            let (mut found, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+            let mut found = Vec::with_capacity(keys.len());
+            let mut bytes = 0;
             for key in keys {
                 let value = self.get(space, key).await;
                 bytes += bytes_of(&value);

@@ -366,7 +366,8 @@ impl Store for MemoryStore {
         if state.closed {
             return Err(ReadError::Closed);
         }
-        let (maps, unreadable) = (state.maps.clone(), state.unreadable.clone());
+        let maps = state.maps.clone();
+        let unreadable = state.unreadable.clone();
         Ok(Arc::new(MemorySnapshot { maps, unreadable, cold: state.cold.clone() }))
     }
 

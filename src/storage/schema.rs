@@ -291,7 +291,8 @@ impl fmt::Debug for ForeignKey {
 
 /// The key of a record in `Space::Records`.
 pub fn record_key(vnode: VnodeId, path: &KeyPath) -> Bytes {
-    let (bucket, key) = (path.bucket.as_str().as_bytes(), path.key.as_bytes());
+    let bucket = path.bucket.as_str().as_bytes();
+    let key = path.key.as_bytes();
     let mut bytes = Vec::with_capacity(VNODE_PREFIX_BYTES + bucket.len() + 1 + key.len());
     bytes.push(vnode.table.get());
     bytes.extend_from_slice(&vnode.partition.get().to_be_bytes());
@@ -473,7 +474,8 @@ mod tests {
 
     pub(super) fn paths() -> impl Strategy<Value = KeyPath> {
         ("[a-c]{1,3}", proptest::collection::vec(any::<u8>(), 1..9)).prop_map(|(bucket, key)| {
-            let (bucket, key) = (Bucket::new(&bucket), Key::new(key));
+            let bucket = Bucket::new(&bucket);
+            let key = Key::new(key);
             KeyPath { bucket: bucket.expect("letters"), key: key.expect("1 to 8 bytes") }
         })
     }
@@ -527,7 +529,8 @@ mod tests {
         fn record_keys_sort_by_vnode_then_bucket_then_key(
             a in (vnodes(), paths()), b in (vnodes(), paths()),
         ) {
-            let (left, right) = (record_key(a.0, &a.1), record_key(b.0, &b.1));
+            let left = record_key(a.0, &a.1);
+            let right = record_key(b.0, &b.1);
             prop_assert_eq!(left.cmp(&right), a.cmp(&b));
         }
 

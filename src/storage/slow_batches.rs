@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn a_batch_waits_only_if_it_shares_a_key_or_promises_that_earlier_ones_are_durable() {
-        let (mut slow, large) = (SlowBatches::default(), put(Space::Records, "k"));
+        let mut slow = SlowBatches::default();
+        let large = put(Space::Records, "k");
         let cases = [
             (put(Space::Records, "k"), Syncing::Later, true),
             (put(Space::Records, "other"), Syncing::AsConfigured, false),

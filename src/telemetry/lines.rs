@@ -69,8 +69,8 @@ where
         let mut line = String::with_capacity(256);
         self.inner.format_event(context, Writer::new(&mut line), event)?;
         self.translate_target(&mut line, event.metadata().target());
-        let (scope, has) =
-            (Scope::present(), |name| event.metadata().fields().field(name).is_some());
+        let scope = Scope::present();
+        let has = |name| event.metadata().fields().field(name).is_some();
         let ids = scope.request_ids();
         // Some events have the id as a field, because they happen outside of the request's scope.
         if ids.is_empty() || has(REQUEST_ID) {

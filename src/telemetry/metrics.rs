@@ -130,7 +130,8 @@ impl Metrics {
         outcome: &str,
         seconds: f64,
     ) {
-        let (level, outcome) = (ShortText::new(level), ShortText::new(outcome));
+        let level = ShortText::new(level);
+        let outcome = ShortText::new(outcome);
         let labels = RequestLabels { operation, level, outcome };
         self.shared.requests.add(&labels, seconds);
     }

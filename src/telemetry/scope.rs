@@ -44,7 +44,8 @@ impl Scope {
     /// Creates a scope for work that the requests of these scopes share. Its steps count for each of them. It is not
     /// traced.
     pub fn shared<'a>(scopes: impl Iterator<Item = &'a Self>) -> Self {
-        let (mut ids, mut timeline) = (Vec::with_capacity(scopes.size_hint().0), None);
+        let mut ids = Vec::with_capacity(scopes.size_hint().0);
+        let mut timeline = None;
         for scope in scopes {
             ids.extend_from_slice(scope.request_ids());
             if let Some(own) = &scope.timeline {

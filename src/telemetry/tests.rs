@@ -233,8 +233,11 @@ fn filtered(format: LogFormat, filter: &str) -> Vec<String> {
 
 #[test]
 fn filters_name_the_public_paths_of_modules() {
-    let (peer, server, slow) = ("starling::peer::http", "starling::server", "starling::slow");
-    let (storage, rocks) = ("starling::storage::priority", "starling::storage::rocks::tidy");
+    let peer = "starling::peer::http";
+    let server = "starling::server";
+    let slow = "starling::slow";
+    let storage = "starling::storage::priority";
+    let rocks = "starling::storage::rocks::tidy";
     for (filter, expected) in [
         ("debug", &[peer, server, storage, rocks, slow, "foca"][..]),
         ("starling=debug", &[peer, server, storage, rocks, slow]),

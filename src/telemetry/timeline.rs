@@ -62,7 +62,8 @@ impl Timeline {
             steps[index].update();
             steps[index].running += 1;
         } else {
-            let (peer, since) = (peer.cloned(), Instant::now());
+            let peer = peer.cloned();
+            let since = Instant::now();
             steps.push(StepTime { name, peer, took: Duration::ZERO, running: 1, since });
         }
         RunningStep { timeline: Arc::clone(self), index: index.unwrap_or(steps.len() - 1) }

@@ -64,7 +64,8 @@ fn broken_link(
     for intermediates in 0..chain.len() {
         let certificate = &chain[at];
         let validity = certificate.validity();
-        let (begin, end) = (validity.not_before.timestamp(), validity.not_after.timestamp());
+        let begin = validity.not_before.timestamp();
+        let end = validity.not_after.timestamp();
         if let Some(flaw) = Flaw::of_time(begin, end, now) {
             return (at, flaw);
         }
@@ -87,7 +88,8 @@ fn broken_link(
             return (at, Flaw::SelfSigned { authority: authority_source.clone() });
         }
         let Some(next) = chain.iter().position(is_issuer) else {
-            let (file, authority) = (source.clone(), authority_source.clone());
+            let file = source.clone();
+            let authority = authority_source.clone();
             return (at, Flaw::NoIssuer { issuer, file, authority });
         };
         at = next;

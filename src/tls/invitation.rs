@@ -74,12 +74,15 @@ impl Invitation {
     /// # Errors
     /// The system's random number generator failed.
     pub fn new(node: NodeId) -> Result<(Self, [u8; 32]), TlsError> {
-        let (mut secret, mut number) = ([0; 32], [0; 8]);
+        let mut secret = [0; 32];
+        let mut number = [0; 8];
         let random = provider().secure_random;
         let filled = random.fill(&mut secret).and_then(|()| random.fill(&mut number));
         filled.map_err(|_| TlsError::NotIssued("the random number generator failed".into()))?;
         let id = InvitationId::new(u64::from_be_bytes(number));
-        let (peers, nodes, authority) = (Vec::new(), Vec::new(), Vec::new());
+        let peers = Vec::new();
+        let nodes = Vec::new();
+        let authority = Vec::new();
         let invitation = Self { id, node, peers, nodes, authority, secret };
         let mut public = [0; 32];
         public.copy_from_slice(invitation.key().public_key().as_ref());

@@ -81,7 +81,8 @@ mod tests {
     fn a_revocation_applies_to_open_connections() {
         let serial = |text: &str| Serial::new(text).expect("hex");
         let revoked = Revoked::default();
-        let (mut mine, mut other) = (revoked.watch(serial("a")), revoked.watch(serial("b")));
+        let mut mine = revoked.watch(serial("a"));
+        let mut other = revoked.watch(serial("b"));
         assert!(mine.holds() && other.holds());
         assert_eq!(mine.lost().now_or_never(), None);
         revoked.set([serial("a")].into());

@@ -24,7 +24,9 @@ pub fn parse_ms(text: &str) -> Option<u64> {
         return None;
     }
     let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
-    let (mut rest, mut units, mut total_ns) = (text, UNITS.iter(), 0_u128);
+    let mut rest = text;
+    let mut units = UNITS.iter();
+    let mut total_ns = 0_u128;
     while !rest.is_empty() {
         let (number, behind) = rest.split_at(rest.find(|c| !is_numeric(c))?);
         let (unit, behind) = behind.split_at(behind.find(is_numeric).unwrap_or(behind.len()));

@@ -128,7 +128,8 @@ impl FromStr for MessageVersions {
     fn from_str(text: &str) -> Result<Self, MessageVersionsError> {
         let parse = |text: &str| text.parse::<u8>().map_err(|_| MessageVersionsError);
         let (oldest, newest) = text.split_once('-').ok_or(MessageVersionsError)?;
-        let (oldest, newest) = (parse(oldest)?, parse(newest)?);
+        let oldest = parse(oldest)?;
+        let newest = parse(newest)?;
         if oldest <= newest { Ok(Self { oldest, newest }) } else { Err(MessageVersionsError) }
     }
 }

@@ -78,7 +78,8 @@ fn host_and_port(text: &str) -> Result<(&str, Option<u16>), WebOriginError> {
     // An IPv6 address has colons of its own.
     let host_end = text.find(']').map_or(0, |bracket| bracket + 1);
     let Some(colon) = text[host_end..].find(':') else { return Ok((text, None)) };
-    let (host, port) = (&text[..host_end + colon], &text[host_end + colon + 1..]);
+    let host = &text[..host_end + colon];
+    let port = &text[host_end + colon + 1..];
     let is_plain = port.bytes().all(|b| b.is_ascii_digit());
     let port = port.parse().ok().filter(|port| is_plain && *port != 0).ok_or(WebOriginError)?;
     Ok((host, Some(port)))

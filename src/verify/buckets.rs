@@ -35,7 +35,8 @@ pub(crate) fn prefix(now: u64, seed: u64) -> String {
 /// Parses the run's start time from a key. Returns `None` if no run wrote the key.
 fn begin_of_run(key: &str) -> Option<u64> {
     let (begun, rest) = key.strip_prefix(RUNS)?.split_once('-')?;
-    let (begun, seed) = (begun.parse().ok()?, u64::from_str_radix(rest.get(..16)?, 16).ok()?);
+    let begun = begun.parse().ok()?;
+    let seed = u64::from_str_radix(rest.get(..16)?, 16).ok()?;
     key.starts_with(&prefix(begun, seed)).then_some(begun)
 }
 
@@ -64,7 +65,8 @@ fn properties(kind: BucketKind) -> Value {
 pub(crate) async fn prepare(run: &Run) -> anyhow::Result<()> {
     let mut changes = Vec::new();
     for kind in run.kinds() {
-        let (bucket, wanted) = (run.bucket(kind), properties(kind));
+        let bucket = run.bucket(kind);
+        let wanted = properties(kind);
         let deadline = Instant::now() + PATIENCE;
         let response = run.insist(&Request::get(format!("/v1/buckets/{bucket}")), deadline).await;
         ensure!(response.status == 200, "can't read the bucket {bucket}: {}", response.detail());
@@ -152,7 +154,9 @@ pub(crate) async fn list(
     prefix: &str,
     (deadline, enough): (Instant, usize),
 ) -> anyhow::Result<Vec<Item>> {
-    let (bucket, mut items, mut cursor) = (run.bucket(kind), Vec::new(), String::new());
+    let bucket = run.bucket(kind);
+    let mut items = Vec::new();
+    let mut cursor = String::new();
     let query = if prefix.is_empty() { String::new() } else { format!("&prefix={prefix}") };
     let limit = enough.min(1_000);
     loop {
@@ -182,7 +186,8 @@ async fn clean_bucket(run: &Run, kind: BucketKind) -> anyhow::Result<()> {
         let is_abandoned = |begun| run.plan.now.saturating_sub(begun) > ABANDONED_AFTER_SECONDS;
         key.starts_with(&run.prefix) || begin_of_run(key).is_some_and(is_abandoned)
     };
-    let (bucket, deadline) = (run.bucket(kind), Instant::now() + PATIENCE);
+    let bucket = run.bucket(kind);
+    let deadline = Instant::now() + PATIENCE;
     for round in 0.. {
         let items = list(run, kind, RUNS, (deadline, usize::MAX)).await?;
         let keys = items.into_iter().map(|item| format!("{RUNS}{}", item.key));

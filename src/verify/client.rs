@@ -189,7 +189,8 @@ impl<'a> Client<'a> {
         let target = format!("{}?consistency={level}", self.run.path("kv", self.workload, key));
         let request = Request::get(target);
         let seen = self.read(kind, &request, |response| {
-            let (values, revision) = (response.values()?, response.revision());
+            let values = response.values()?;
+            let revision = response.revision();
             let item = Item { key: key.into(), values, revision, ..Item::default() };
             Some(vec![Seen::in_response(item, response)])
         });
@@ -204,8 +205,8 @@ impl<'a> Client<'a> {
 
     /// Like `get_all`, but reads by listing the workload's key prefix. `keys` must include all keys of the workload.
     pub(crate) async fn list(&mut self, keys: &[&str]) -> Option<Vec<Seen>> {
-        let (bucket, prefix) =
-            (self.run.bucket(self.workload.bucket), self.run.prefix_of(self.workload));
+        let bucket = self.run.bucket(self.workload.bucket);
+        let prefix = self.run.prefix_of(self.workload);
         let request = Request::get(format!("/v1/keys/{bucket}?values=true&prefix={prefix}"));
         self.read_entries(Kind::List, &request, "keys", keys).await
     }
@@ -213,9 +214,11 @@ impl<'a> Client<'a> {
     /// Assigns the query a unique id and reads all of its pages, switching nodes for each page.
     pub(crate) async fn find(&mut self, query: Query) {
         let query = Query { id: self.run.unique(), ..query };
-        let (bucket, prefix) =
-            (self.run.bucket(self.workload.bucket), self.run.prefix_of(self.workload));
-        let (mut number, mut failed, mut cursor) = (0, 0, String::new());
+        let bucket = self.run.bucket(self.workload.bucket);
+        let prefix = self.run.prefix_of(self.workload);
+        let mut number = 0;
+        let mut failed = 0;
+        let mut cursor = String::new();
         while failed < MAX_FAILED_PAGES {
             let Some(mut operation) = self.begin(Kind::List).await else { return };
             let request = Request::get(format!("{}{cursor}", query.target(&bucket)));
@@ -387,7 +390,8 @@ impl<'a> Client<'a> {
             let name = format!("{}{}", self.run.prefix, self.run.unique());
             write.request = write.request.header("idempotency-key", name);
         }
-        let (gives_up, mut node) = (self.random.random_bool(GIVEN_UP), self.number);
+        let gives_up = self.random.random_bool(GIVEN_UP);
+        let mut node = self.number;
         for attempts in 1..=MAX_ATTEMPTS {
             let hurried = Duration::from_millis(self.random.random_range(1..=10));
             let timeout = if self.random.random_bool(HURRIED) { hurried } else { TIMEOUT };
@@ -436,7 +440,8 @@ impl<'a> Client<'a> {
         request: &Request,
         timeout: Duration,
     ) -> Response {
-        let (nodes, begun_us) = (self.run.nodes(), self.run.now_us());
+        let nodes = self.run.nodes();
+        let begun_us = self.run.now_us();
         let response = nodes.send(node, request, timeout).await;
         operation.ended_us = self.run.now_us();
         operation.attempts.push(Attempt {

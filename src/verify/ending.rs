@@ -178,7 +178,8 @@ async fn compare(run: &Run, workload: &Workload, key: &str) -> Comparison {
 /// these two steps, so they are repeated until the follower's state matches the listing. Each listing that differs from
 /// the previous one is recorded.
 async fn list_and_follow(run: &Run, mut follower: Follower<'_>, deadline: Instant) {
-    let (workload, mut recorded) = (follower.workload, None);
+    let workload = follower.workload;
+    let mut recorded = None;
     let record = |kind, begun_us, items| {
         let operation = workload.operation(kind, begun_us);
         run.record(Operation { ended_us: run.now_us(), outcome: Outcome::Ok, items, ..operation });

@@ -24,7 +24,8 @@ impl Attempt {
 
 pub(crate) fn of_workload(history: &History, workload: &Workload) -> WorkloadFigures {
     let is_its = |operation: &Operation| operation.workload == workload.name && operation.is_load();
-    let (name, exact) = (workload.name.into(), workload.is_exact());
+    let name = workload.name.into();
+    let exact = workload.is_exact();
     let documents = workload.bucket == BucketKind::Documents;
     let mut figures = WorkloadFigures { name, exact, documents, ..WorkloadFigures::default() };
     for operation in history.operations.iter().filter(|operation| is_its(operation)) {

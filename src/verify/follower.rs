@@ -36,7 +36,8 @@ pub(crate) struct Follower<'a> {
 
 impl<'a> Follower<'a> {
     pub(crate) fn new(run: &'a Run, workload: &'static Workload) -> Self {
-        let (position, copy) = (BEGINNING.into(), BTreeMap::new());
+        let position = BEGINNING.into();
+        let copy = BTreeMap::new();
         Self { run, workload, position, requests: 0, copy, renewed: None }
     }
 
@@ -53,10 +54,11 @@ impl<'a> Follower<'a> {
 
     /// Requests one page. Returns whether the follower has caught up; `None` if the request has failed.
     pub(crate) async fn next_page(&mut self) -> Option<bool> {
-        let (run, prefix) = (self.run, self.run.prefix_of(self.workload));
+        let run = self.run;
+        let prefix = self.run.prefix_of(self.workload);
         self.requests += 1;
-        let (bucket, limit) =
-            (run.bucket(self.workload.bucket), LIMITS[self.requests % LIMITS.len()]);
+        let bucket = run.bucket(self.workload.bucket);
+        let limit = LIMITS[self.requests % LIMITS.len()];
         let target = format!("/v1/changes/{bucket}?values=true&limit={limit}&prefix={prefix}");
         let request = match self.position.len() > LONGEST_IN_URL {
             true => Request::new(reqwest::Method::POST, target).text(&self.position),
@@ -74,7 +76,8 @@ impl<'a> Follower<'a> {
         let is_caught_up = page["caught_up"] == true;
         self.apply(&items, page["reset"] == true, is_caught_up);
         if !items.is_empty() {
-            let (node, ended_us) = (run.nodes().url(self.requests).into(), run.now_us());
+            let node = run.nodes().url(self.requests).into();
+            let ended_us = run.now_us();
             let attempts = vec![Attempt { node, begun_us, ended_us, error: None, hurried: false }];
             let operation = self.workload.operation(Kind::Changes, begun_us);
             run.record(Operation { ended_us, outcome: Outcome::Ok, items, attempts, ..operation });

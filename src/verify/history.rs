@@ -287,7 +287,8 @@ impl History {
                 operations.push(operation.with_context(|| format!("line {number} is damaged"))?);
             }
         }
-        let (found, expected) = (operations.len(), head.operations);
+        let found = operations.len();
+        let expected = head.operations;
         ensure!(found == expected, "it has {found} operations, and its first line says {expected}");
         Ok(Self { run: head.run, operations })
     }

@@ -98,7 +98,8 @@ impl Nodes {
     pub(crate) async fn send(&self, node: usize, request: &Request, timeout: Duration) -> Response {
         let exchange = async {
             let response = self.build(node, request, timeout).send().await?;
-            let (status, headers) = (response.status().as_u16(), response.headers().clone());
+            let status = response.status().as_u16();
+            let headers = response.headers().clone();
             let body = response.bytes().await?.into();
             Ok(Response { status, headers, body, ..Response::default() })
         };

@@ -97,7 +97,8 @@ async fn run_plan(plan: Plan, progress: Arc<Progress>) -> anyhow::Result<History
     runs.iter_mut().for_each(|run| run.begun = begun);
     progress.begun.cancel();
 
-    let (first, has_sites) = (&runs[0], runs.len() > 1);
+    let first = &runs[0];
+    let has_sites = runs.len() > 1;
     let (followers, ()) = join(join_all(runs.iter().map(Run::work)), first.stop_in_time()).await;
     let can_compare = has_sites && sites::wait(&runs, first.plan.settle).await;
     let deadline = Instant::now() + first.plan.settle;
@@ -123,8 +124,8 @@ impl Plan {
 
 impl Run {
     fn at_each_site(plan: Plan, progress: &Arc<Progress>) -> Vec<Self> {
-        let (prefix, has_sites) =
-            (buckets::prefix(plan.now, plan.seed), !plan.other_sites.is_empty());
+        let prefix = buckets::prefix(plan.now, plan.seed);
+        let has_sites = !plan.other_sites.is_empty();
         let sites =
             plan.sites().map(|it| SiteFacts { nodes: it.urls().to_vec(), caught_up_us: None });
         let run = RunFacts {
@@ -136,7 +137,8 @@ impl Run {
             ..RunFacts::default()
         };
         let history = Arc::new(Mutex::new(History { run, operations: Vec::new() }));
-        let (plan, counter) = (Arc::new(plan), Arc::new(AtomicU64::new(1)));
+        let plan = Arc::new(plan);
+        let counter = Arc::new(AtomicU64::new(1));
         let at_site = |site| Self {
             plan: Arc::clone(&plan),
             site: has_sites.then_some(site),
@@ -261,7 +263,8 @@ impl Run {
         deadline: Instant,
         is_good: impl Fn(&Response) -> bool,
     ) -> Response {
-        let (first, nodes) = (self.favourite.load(Ordering::Relaxed), self.nodes().urls().len());
+        let first = self.favourite.load(Ordering::Relaxed);
+        let nodes = self.nodes().urls().len();
         let mut node = first;
         loop {
             let response = self.nodes().send(node, request, UNHURRIED).await;

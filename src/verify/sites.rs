@@ -43,7 +43,8 @@ async fn names_of_others(runs: &[Run]) -> anyhow::Result<Vec<Vec<String>>> {
         let view = read(run, "/v1/sites").await?;
         let others = runs.iter().zip(&clusters).filter(|(other, _)| other.site != run.site);
         let names = others.map(|(other, id)| {
-            let (here, there) = (run.nodes().url(0), other.nodes().url(0));
+            let here = run.nodes().url(0);
+            let there = other.nodes().url(0);
             ensure!(id != own, "{here} and {there} belong to the same cluster");
             let mut known = view["sites"].as_object().into_iter().flatten();
             let (name, _) = known.find(|(_, site)| site["cluster_id"] == *id).with_context(|| {
@@ -60,7 +61,8 @@ async fn names_of_others(runs: &[Run]) -> anyhow::Result<Vec<Vec<String>>> {
 /// contradict each other.
 async fn cluster_id(run: &Run) -> anyhow::Result<Value> {
     let id = read(run, "/v1/cluster").await?["cluster_id"].clone();
-    let (nodes, request) = (run.nodes(), Request::get("/v1/cluster".into()));
+    let nodes = run.nodes();
+    let request = Request::get("/v1/cluster".into());
     let asked = (0..nodes.urls().len()).map(|node| nodes.send(node, &request, PATIENCE));
     let is_same = |it: &Response| it.status != 200 || it.json()["cluster_id"] == id;
     ensure!(
@@ -94,7 +96,8 @@ async fn set_sites(run: &Run, names: &[String]) -> anyhow::Result<()> {
 /// Waits up to `patience` until each site reports that it has all writes acknowledged before this call. Returns whether
 /// every site did so in time.
 pub(crate) async fn wait(runs: &[Run], patience: Duration) -> bool {
-    let (since, request) = (Instant::now(), Request::get("/v1/sites".into()));
+    let since = Instant::now();
+    let request = Request::get("/v1/sites".into());
     let each = runs.iter().map(async |run| {
         while since.elapsed() < patience {
             // A site has caught up if its lag is shorter than the time waited so far. Measure that time before the
@@ -129,9 +132,11 @@ fn recent_pulls(view: &Value, bucket: &str, limit: Duration) -> usize {
 /// A write with an unknown outcome may have reached a quorum only just now. So a difference is recorded only after the
 /// deadline, and only if the listings stayed the same while all sites completed another pull.
 pub(crate) async fn compare(runs: &[Run], workload: &Workload, deadline: Instant) {
-    let (deadline, mut before) = (deadline.max(Instant::now() + LAST_CHANCE), None);
+    let deadline = deadline.max(Instant::now() + LAST_CHANCE);
+    let mut before = None;
     loop {
-        let (begun_us, is_last) = (runs[0].now_us(), Instant::now() >= deadline);
+        let begun_us = runs[0].now_us();
+        let is_last = Instant::now() >= deadline;
         let listed = try_join_all(runs.iter().map(|run| list_keys(run, workload, deadline)));
         let Ok(lists) = listed.await else { return };
         if lists.iter().all(|it| *it == lists[0]) || (is_last && before.as_ref() == Some(&lists)) {

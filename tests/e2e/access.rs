@@ -86,7 +86,8 @@ async fn a_token_works_on_all_nodes_until_it_is_revoked_on_open_connections_too(
 #[tokio::test]
 async fn a_token_is_renewed_under_its_name_and_has_a_metric_until_it_is_revoked() {
     let cluster = Cluster::start(1).await;
-    let (node, admin) = (format!("http://{}", cluster.http(0)), own_token(&cluster, 0));
+    let node = format!("http://{}", cluster.http(0));
+    let admin = own_token(&cluster, 0);
     let name = "the \"shop\"";
     let mut ids = Vec::new();
     for expires in ["5d", "90d"] {

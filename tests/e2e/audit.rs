@@ -23,8 +23,8 @@ fn grep(text: &str, file: &Path) -> Vec<String> {
 #[tokio::test]
 async fn one_grep_says_who_deleted_a_key() {
     let mut cluster = Cluster::planned(1, "");
-    let (file, rotated) =
-        (cluster.folder().join("audit.log"), cluster.folder().join("audit.log.1"));
+    let file = cluster.folder().join("audit.log");
+    let rotated = cluster.folder().join("audit.log.1");
     cluster.write_settings(
         0,
         &format!("auth = \"enforce\"\naudit.file = {file:?}\naudit.buckets = [\"ord*\"]\n"),

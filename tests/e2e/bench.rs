@@ -111,7 +111,8 @@ async fn a_run_that_verifies_fails_if_a_key_that_it_has_stored_is_gone() {
     ] {
         let arguments =
             format!("{workload} --bucket {bucket} --warm-up 0 --rate 20 --count 60 --verify");
-        let (run, path) = (bench(&node, &arguments), format!("/v1/kv/{bucket}/{key}"));
+        let run = bench(&node, &arguments);
+        let path = format!("/v1/kv/{bucket}/{key}");
         let delete = async {
             loop {
                 if cluster.ask(0, Request::get(&path)).await.status != 404 {

@@ -51,7 +51,8 @@ async fn any_bytes_are_a_key_and_none_is_normalised() {
         [("/v1/kv/keys/%FF%FE", "/v1/kv64/keys/__4"), ("/v1/kv/keys/a%2Fb", "/v1/kv/keys/a/b")]
     {
         let [one, other] = [one, other].map(Request::get);
-        let (one, other) = (cluster.ask(0, one).await, cluster.ask(1, other).await);
+        let one = cluster.ask(0, one).await;
+        let other = cluster.ask(1, other).await;
         assert_eq!(one.expect(200).body, other.expect(200).body);
     }
 }
@@ -111,7 +112,8 @@ async fn the_properties_of_any_bucket_can_be_sent_back_unchanged() {
     let set = async |target: &str, properties| {
         cluster.ask(0, Request::json("PUT", target, &properties)).await.expect(200).json()
     };
-    let (exact, dropped) = ("/v1/buckets/exact", "/v1/buckets/dropped");
+    let exact = "/v1/buckets/exact";
+    let dropped = "/v1/buckets/dropped";
     set(exact, json!({"exact": true, "ttl": "1h"})).await;
     cluster.ask(0, Request::new("POST", format!("{dropped}/drop"))).await;
     for (target, read_only) in [(dropped, "last_drop"), (exact, "group")] {

@@ -166,7 +166,8 @@ async fn follow_all_kinds_of_changes(cluster: Cluster) {
     copy.catch_up(&cluster, "&limit=1").await;
     assert_eq!((copy.resets, copy.values["old"].as_deref()), (1, Some("1")));
 
-    let (mut all, mut some) = (Mirror::at("now"), Mirror::at("now"));
+    let mut all = Mirror::at("now");
+    let mut some = Mirror::at("now");
     all.catch_up(&cluster, "").await;
     some.catch_up(&cluster, "&prefix=a/").await;
     for (key, value) in [("a/1", "first"), ("a/1", "second"), ("a/2", "gone"), ("c", "other")] {
@@ -371,7 +372,8 @@ async fn count_up(
 
 /// Follows the bucket through random nodes, and checks that no counter goes back.
 async fn follow(nodes: Vec<SocketAddr>, mut mirror: Mirror, stop: Arc<AtomicBool>) -> Mirror {
-    let (mut highest, mut drawn) = (BTreeMap::<String, u64>::new(), 1_u64);
+    let mut highest = BTreeMap::<String, u64>::new();
+    let mut drawn = 1_u64;
     while !stop.load(Ordering::SeqCst) {
         drawn = drawn.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         let request = Request::get(format!(
@@ -408,7 +410,8 @@ async fn a_follower_ends_with_the_bucket_while_nodes_are_killed_and_one_joins() 
     mirror.catch_up(&cluster, "").await;
     let founders = cluster.http_all();
     let fourth = cluster.add_candidate();
-    let (done, stop) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+    let done = Arc::new(AtomicU64::new(0));
+    let stop = Arc::new(AtomicBool::new(false));
     let writer = |number| {
         tokio::spawn(count_up(founders.clone(), number, Arc::clone(&done), Arc::clone(&stop)))
     };
@@ -508,7 +511,8 @@ async fn measure_readers_and_writes() {
         if count > 1 {
             println!("{count} idle readers: {:.2} % of a core", idle_percent().await);
         }
-        let (before, last) = (calls(&cluster).await, format!("last-{count}"));
+        let before = calls(&cluster).await;
+        let last = format!("last-{count}");
         let writing = async {
             let mut client = Client::new(cluster.http(1));
             for key in (0..500).map(|number| number.to_string()).chain([last.clone()]) {
@@ -530,11 +534,12 @@ async fn measure_readers_and_writes() {
     }
     let mut writes = [0, 0];
     for turn in 0..24 {
-        let (which, until) =
-            ([0, 1, 1, 0][turn % 4], tokio::time::Instant::now() + Duration::from_millis(1_500));
+        let which = [0, 1, 1, 0][turn % 4];
+        let until = tokio::time::Instant::now() + Duration::from_millis(1_500);
         let cluster = &cluster;
         let writer = |number: usize| async move {
-            let (mut client, mut count) = (Client::new(cluster.http(number % 3)), 0);
+            let mut client = Client::new(cluster.http(number % 3));
+            let mut count = 0;
             while tokio::time::Instant::now() < until {
                 let target = format!("/v1/kv/{}/{number}-{}", ["plain", "b"][which], count % 500);
                 client

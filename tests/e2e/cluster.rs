@@ -89,7 +89,8 @@ impl Cluster {
         text += "storage.block_cache_bytes = \"8MiB\"\nstorage.memtable_bytes = \"8MiB\"\n";
         text += "initial_nodes = [\n";
         for node in &self.nodes {
-            let (id, peer) = (&node.id, node.peer.address());
+            let id = &node.id;
+            let peer = node.peer.address();
             writeln!(text, "  {{ id = {id:?}, peer = \"{peer}\" }},").expect("a String");
         }
         text += "]\n";
@@ -221,7 +222,8 @@ impl Cluster {
     /// Starts a node with further variables in its environment.
     pub(crate) fn launch_under(&mut self, i: usize, variables: &[(&str, &Path)]) {
         let node = &mut self.nodes[i];
-        let (settings, log) = (node.settings(), node.log_file());
+        let settings = node.settings();
+        let log = node.log_file();
         node.process = Some(Process::server_under(&settings, &[], &log, variables));
     }
 

@@ -97,7 +97,8 @@ async fn a_node_exits_and_leaves_a_disk_alone_that_is_mounted_late() {
         } else {
             says(&cluster, 0, "/readyz", "stop this node, mount the disk").await;
         }
-        let (before, path) = (contents(&disk), cluster.nodes[0].data_dir());
+        let before = contents(&disk);
+        let path = cluster.nodes[0].data_dir();
         fs::rename(&path, cluster.folder().join("hidden")).expect("movable");
         fs::rename(disk, &path).expect("movable");
         assert_eq!(cluster.ended(0).await.code(), Some(1));

@@ -72,11 +72,13 @@ async fn a_directory_or_a_port_in_use_is_refused() {
     assert_eq!(fs::read_to_string(&pid_file).expect("it is still there"), "1\n");
     let settings = spare.nodes[0].settings();
     let right = fs::read_to_string(&settings).expect("settings");
-    let (mine, theirs) = (&spare.nodes[0], &cluster.nodes[0]);
+    let mine = &spare.nodes[0];
+    let theirs = &cluster.nodes[0];
     for (what, free, taken) in
         [("clients", &mine.http, &theirs.http), ("peers", &mine.peer, &theirs.peer)]
     {
-        let (free, taken) = (free.address().to_string(), taken.address().to_string());
+        let free = free.address().to_string();
+        let taken = taken.address().to_string();
         fs::write(&settings, right.replace(&free, &taken)).expect("written");
         let said = refusal(&spare, 0, &[]).await;
         assert!(said.contains(&format!("can't listen for {what} on {taken}")), "{said}");

@@ -146,7 +146,8 @@ async fn a_disk_that_hangs_holds_up_no_request() {
     cluster.wait_ready().await;
     cluster.ask(2, Request::put("/v1/kv/b/before", "v")).await.expect(204);
     fs::write(&hangs, "").expect("written");
-    let (mut written, begun) = (0, Instant::now());
+    let mut written = 0;
+    let begun = Instant::now();
     let is_noticed = async || cluster.ask(2, Request::get("/readyz")).await.status == 503;
     while !is_noticed().await {
         assert!(

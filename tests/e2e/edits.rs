@@ -36,7 +36,8 @@ async fn started(nodes: usize) -> Cluster {
 async fn both_kinds_of_bucket_edit_alike() {
     let cluster = started(3).await;
     for kind in KINDS {
-        let (key, url) = (format!("{kind}/ada"), format!("/v1/kv/{kind}/ada"));
+        let key = format!("{kind}/ada");
+        let url = format!("/v1/kv/{kind}/ada");
         let before = r#"{"visits": 7, "tags": ["old", "x"], "draft": 1.50}"#;
         let put = cluster.ask(0, Request::put(format!("{url}?ttl=1h"), before)).await.expect(204);
         let all = json!({"increment": {"/visits": 1}, "add": {"/tags": ["new"]}, "remove": {"/tags": ["old"]},
@@ -80,7 +81,8 @@ async fn both_kinds_of_bucket_edit_alike() {
 async fn both_kinds_of_bucket_refuse_touch_and_delete_alike() {
     let cluster = started(3).await;
     for kind in KINDS {
-        let (key, url) = (format!("{kind}/ada"), format!("/v1/kv/{kind}/ada"));
+        let key = format!("{kind}/ada");
+        let url = format!("/v1/kv/{kind}/ada");
         let before = r#"{"visits": 6, "tags": []}"#;
         let put = cluster.ask(0, Request::put(format!("{url}?ttl=1h"), before)).await.expect(204);
         let two = edit(&key, &json!({"increment": {"/visits": 2}})).header("Idempotency-Key", "a");
@@ -130,7 +132,8 @@ async fn both_kinds_of_bucket_refuse_touch_and_delete_alike() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_requests_get_the_errors_of_the_manual() {
     let cluster = started(1).await;
-    let (one, url) = (json!({"increment": {"/n": 1}}), "/v1/kv/documents/k");
+    let one = json!({"increment": {"/n": 1}});
+    let url = "/v1/kv/documents/k";
     let many: Vec<String> = (0..101).map(|at| format!("/{at}")).collect();
     let bucket = |properties: Value| with_json("PATCH", "/v1/buckets/documents", &properties);
     for (request, status, code) in [
@@ -253,7 +256,8 @@ async fn the_limit_of_writes_of_one_document_holds_for_puts_and_deletes() {
     for write in [json!({"method": "PUT", "json": {}}), json!({"method": "DELETE"})] {
         let named = |at| {
             let mut write = write.clone();
-            (write["bucket"], write["key"]) = (json!("documents"), json!("k"));
+            write["bucket"] = json!("documents");
+            write["key"] = json!("k");
             write["idempotency_key"] = json!(format!("k{at}"));
             write
         };
@@ -279,7 +283,8 @@ async fn a_batch_may_name_a_sender_only_once_for_each_document() {
                                       "edit": {"increment": {"/n": 1}}, "idempotency_key": format!("{case}-{at}")})
         };
         let send = || cluster.ask(0, batch(false, &json!([post(0), post(1)])));
-        let (first, retry) = (send().await, send().await.json());
+        let first = send().await;
+        let retry = send().await.json();
         let replayed = [0, 1].map(|at| retry["results"][at]["replayed"] == true);
         assert_eq!((first.status, replayed), (status, [status == 200; 2]), "{retry}");
     }

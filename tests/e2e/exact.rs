@@ -138,7 +138,8 @@ async fn an_atomic_batch_changes_all_keys_or_none() {
     let refused = cluster.ask(2, sell("order/2")).await.expect_problem(412, "precondition-failed");
     assert_eq!(statuses(&refused), [424, 412, 424]);
 
-    let (mut keys, mut target) = (Vec::new(), "/v1/keys/stock?reverse=true&limit=1".to_owned());
+    let mut keys = Vec::new();
+    let mut target = "/v1/keys/stock?reverse=true&limit=1".to_owned();
     loop {
         let page = cluster.ask(0, Request::get(&target)).await.expect(200).json();
         keys.push(page["keys"][0]["key"].clone());
@@ -252,8 +253,8 @@ async fn the_bucket_survives_kills_an_older_folder_and_a_new_cluster() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wait_at_one_hears_of_a_change_that_its_own_replica_lacks() {
     let mut cluster = Cluster::planned(3, "");
-    let (library, hangs) =
-        (cluster.compile_library("hanging_disk"), cluster.folder().join("hangs"));
+    let library = cluster.compile_library("hanging_disk");
+    let hangs = cluster.folder().join("hangs");
     (0..2).for_each(|i| cluster.launch(i));
     cluster.launch_under(2, &[("LD_PRELOAD", &library), ("HANGS_WHILE", &hangs)]);
     cluster.wait_ready().await;

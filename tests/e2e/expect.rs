@@ -83,7 +83,8 @@ async fn a_failed_expect_names_its_field_and_writes_nothing() {
 async fn a_check_changes_nothing_and_takes_no_ttl() {
     let cluster = started(1).await;
     let read = async |key: &str| cluster.ask(0, Request::get(format!("/v1/kv/shop/{key}"))).await;
-    let (before, check) = (read("user").await, json!({"expect": {"/mail": "a", "/banned": null}}));
+    let before = read("user").await;
+    let check = json!({"expect": {"/mail": "a", "/banned": null}});
     let checked = cluster.ask(0, edit("shop/user", &check)).await.expect(200);
     let absent = json!({"expect": {"/mail": null}});
     let nobody = cluster.ask(0, edit("shop/nobody", &absent)).await.expect(200);
@@ -137,8 +138,8 @@ async fn a_bound_without_a_field_fails_and_other_buckets_refuse_expect() {
     }
     cluster.ask(0, Request::get("/v1/kv/shop/item")).await.expect(404);
 
-    let (check, before) =
-        (json!({"at_most": {"/n": 5}}), cluster.ask(0, Request::get("/v1/kv/shop/other")).await);
+    let check = json!({"at_most": {"/n": 5}});
+    let before = cluster.ask(0, Request::get("/v1/kv/shop/other")).await;
     assert_eq!(
         cluster.ask(0, edit("shop/other", &check)).await.expect(200).header("ETag"),
         before.header("ETag")
@@ -182,7 +183,8 @@ async fn insist(nodes: Vec<SocketAddr>, first: usize, request: Request) -> Answe
 async fn of_twelve_clients_that_ship_one_order_while_nodes_are_killed_exactly_one_succeeds() {
     let mut cluster = started(3).await;
     for round in 0..6 {
-        let (url, nodes) = (format!("/v1/kv/shop/order-{round}"), cluster.http_all());
+        let url = format!("/v1/kv/shop/order-{round}");
+        let nodes = cluster.http_all();
         insist(nodes.clone(), 0, Request::put(&url, r#"{"status": "open"}"#)).await.expect(204);
         let shipping = |client: usize| {
             let request = Request::json("POST", &url, &ship(client))

@@ -20,7 +20,8 @@ async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
     cluster.wait_settled(0).await;
     cluster.wait_ready().await;
     load.progress(300).await;
-    let (fifth, sixth) = (cluster.add_candidate(), cluster.add_candidate());
+    let fifth = cluster.add_candidate();
+    let sixth = cluster.add_candidate();
     let both = json!({"join": [cluster.joiner(fifth), cluster.joiner(sixth)]});
     cluster.apply(fourth, both).await;
     cluster.wait_settled(fourth).await;
@@ -99,7 +100,8 @@ enum Victim {
 
 /// Replaces a node three times. Each time, the victim is killed and restarted in a different phase.
 async fn nodes_are_replaced_though_one_is_killed(victim: Victim) {
-    let (starter, source) = (0, 1);
+    let starter = 0;
+    let source = 1;
     let mut cluster = Cluster::start(3).await;
     let load = Load::start(&cluster, 4);
     load.progress(200).await;

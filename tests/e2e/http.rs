@@ -23,7 +23,8 @@ pub(crate) struct Request {
 
 impl Request {
     pub(crate) fn new(method: &str, target: impl Into<String>) -> Self {
-        let (method, target) = (method.to_owned(), target.into());
+        let method = method.to_owned();
+        let target = target.into();
         Self { method, target, headers: Vec::new(), body: Vec::new() }
     }
 
@@ -256,7 +257,8 @@ impl Connection {
     async fn chunks(&mut self) -> io::Result<Vec<u8>> {
         let mut body = Vec::new();
         loop {
-            let (length, chunk) = (self.up_to(b"\r\n").await?, self.up_to(b"\r\n").await?);
+            let length = self.up_to(b"\r\n").await?;
+            let chunk = self.up_to(b"\r\n").await?;
             if length == b"0\r\n" {
                 return Ok(body);
             }

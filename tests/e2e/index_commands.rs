@@ -311,10 +311,8 @@ async fn a_restore_changes_a_unique_index_before_it_writes_the_keys() {
 async fn a_unique_index_stays_if_its_successor_fails() {
     let cluster = Cluster::start(1).await;
     let terminal = Terminal::at(cluster.http(0));
-    let (narrow, wide) = (
-        "index create shop by-mail /mail --unique --prefix user/",
-        "index create shop by-mail /mail --unique --prefix=",
-    );
+    let narrow = "index create shop by-mail /mail --unique --prefix user/";
+    let wide = "index create shop by-mail /mail --unique --prefix=";
     let twin = |bucket: &str| format!(r#"put {bucket} user/eve {{"mail":"a"}}"#);
     terminal
         .all(&["bucket set shop --exact true", narrow, r#"put shop user/ada {"mail":"a"}"#])
@@ -401,8 +399,8 @@ fn properties(index: Option<(&str, &str)>) -> Value {
     let mut all =
         json!({"n": 3, "r": "quorum", "w": "quorum", "resolve": "siblings", "sloppy": false});
     if let Some((field, state)) = index {
-        (all["indexes"], all["index_states"]) =
-            (json!({"i": {"fields": [field]}}), json!({"i": state}));
+        all["indexes"] = json!({"i": {"fields": [field]}});
+        all["index_states"] = json!({"i": state});
     }
     all
 }
@@ -432,10 +430,8 @@ async fn create_outlasts_an_absent_node_and_notices_a_drop_or_a_change() {
 async fn a_prefix_is_declared_shown_restored_and_removed() {
     let cluster = Cluster::start(1).await;
     let terminal = Terminal::at(cluster.http(0));
-    let (whole, limited) = (
-        "index create shop by-mail /mail --prefix= --yes",
-        "index create shop by-mail /mail --unique --prefix user/",
-    );
+    let whole = "index create shop by-mail /mail --prefix= --yes";
+    let limited = "index create shop by-mail /mail --unique --prefix user/";
     terminal
         .all(&[
             "bucket set shop --exact true",

@@ -25,7 +25,8 @@ fn base64_of(value: &Value) -> String {
 
 /// The keys of all pages, with spaces between them.
 async fn keys(cluster: &Cluster, query: &str) -> String {
-    let (mut keys, mut cursor) = (Vec::new(), String::new());
+    let mut keys = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = cluster
             .ask(keys.len() % 3, get(&format!("{query}&cursor={cursor}")))
@@ -198,7 +199,8 @@ async fn a_patch_of_an_index_keeps_what_it_omits_and_a_put_does_not() {
         cluster.ask(0, Request::json(method, "/v1/buckets/b", &properties)).await
     };
     send("PATCH", &json!({"unique": true})).await.expect_problem(400, "invalid-parameter");
-    let (plain, unique) = (json!({"fields": ["/b"]}), json!({"fields": ["/b"], "unique": true}));
+    let plain = json!({"fields": ["/b"]});
+    let unique = json!({"fields": ["/b"], "unique": true});
     send("PATCH", &json!({"fields": ["/a"], "unique": true})).await;
     for (method, index, expected) in [
         ("PATCH", &plain, &unique),

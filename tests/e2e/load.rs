@@ -182,7 +182,8 @@ impl Worker {
     async fn read(&mut self) {
         let request = Request::get(&self.written.target);
         let Some(answer) = self.ask(&request, &[200, 300, 404]).await else { return };
-        let (newest, written) = (newest(&answer), &self.written);
+        let newest = newest(&answer);
+        let written = &self.written;
         if !written.may_show(newest) {
             self.wrong(format!("a read gives {newest} after {written:?} was acknowledged"));
         }

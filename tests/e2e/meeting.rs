@@ -13,7 +13,8 @@ async fn two_plain_writes_at_once_leave_one_value() {
     let cluster = Cluster::start(3).await;
     for round in 0..200 {
         let target = format!("/v1/kv/meeting/{round}");
-        let (one, two) = (round % 3, (round + 1) % 3);
+        let one = round % 3;
+        let two = (round + 1) % 3;
         let (left, right) = tokio::join!(
             cluster.ask(one, Request::put(&target, "left")),
             cluster.ask(two, Request::put(&target, "right")),

@@ -99,7 +99,8 @@ async fn reports(cluster: &Cluster, code: &str, text: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_disk_is_named_until_it_is_fast_again() {
     let mut cluster = Cluster::planned(3, "");
-    let (library, slow) = (cluster.compile_library("slow_disk"), cluster.folder().join("slow"));
+    let library = cluster.compile_library("slow_disk");
+    let slow = cluster.folder().join("slow");
     (0..2).for_each(|i| cluster.launch(i));
     cluster.launch_under(2, &[("LD_PRELOAD", &library), ("SLOW_WHILE", &slow)]);
     cluster.wait_ready().await;
@@ -125,8 +126,8 @@ async fn a_node_that_opens_its_data_is_named_and_scripts_can_wait_for_it() {
     cluster.kill9(2);
     reports(&cluster, "node-down", "Start node-3 again").await;
     cluster.ask(0, Request::put("/v1/kv/b/missed", "v")).await.expect(204);
-    let (library, hangs) =
-        (cluster.compile_library("hanging_disk"), cluster.folder().join("hangs"));
+    let library = cluster.compile_library("hanging_disk");
+    let hangs = cluster.folder().join("hangs");
     fs::write(&hangs, "").expect("written");
     cluster.launch_under(2, &[("LD_PRELOAD", &library), ("HANGS_WHILE", &hangs)]);
     reports(&cluster, "node-opening", "node-3 is opening its data, nothing to do.").await;

@@ -52,7 +52,8 @@ impl Proxy {
         {
             text = text.replace(documented, &nodes[i].to_string());
         }
-        let (file, mut command) = (folder.join("proxy.conf"), Command::new(program));
+        let file = folder.join("proxy.conf");
+        let mut command = Command::new(program);
         if program == "nginx" {
             let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
                 .map(|it| format!("{it}_temp_path {it};"));
@@ -100,7 +101,8 @@ struct Counts {
 
 impl Clients {
     fn start(proxy: &Proxy) -> Self {
-        let (counts, mut tasks) = (Arc::new(Counts::default()), JoinSet::new());
+        let counts = Arc::new(Counts::default());
+        let mut tasks = JoinSet::new();
         for number in 0..CLIENTS {
             tasks.spawn(send_requests(proxy.port.address(), number, Arc::clone(&counts)));
         }
@@ -120,7 +122,8 @@ impl Clients {
     async fn stop(self) -> u64 {
         self.counts.stop.store(true, Ordering::SeqCst);
         self.tasks.join_all().await;
-        let (done, delayed) = (&self.counts.done, self.counts.delayed.load(Ordering::SeqCst));
+        let done = &self.counts.done;
+        let delayed = self.counts.delayed.load(Ordering::SeqCst);
         println!("{done:?} requests, none failed, {delayed} delayed");
         delayed
     }
@@ -239,7 +242,9 @@ async fn lose_responses(listener: TcpListener, received: Arc<AtomicU64>) {
 #[ignore = "needs nginx and haproxy"]
 async fn a_proxy_repeats_a_put_but_no_edit() {
     for program in ["nginx", "haproxy"] {
-        let (received, mut tasks, mut nodes) = (Arc::default(), JoinSet::new(), Vec::new());
+        let received = Arc::default();
+        let mut tasks = JoinSet::new();
+        let mut nodes = Vec::new();
         for _ in 0..3 {
             let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
             nodes.push(listener.local_addr().expect("bound"));

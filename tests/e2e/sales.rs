@@ -137,7 +137,8 @@ async fn each_item_is_sold_once_with_its_order_while_nodes_are_killed_and_paused
     let buyers: JoinSet<Buyer> =
         (0..BUYERS).map(|name| Buyer::new(&shop, name).buy_until_sold_out()).collect();
     for fault in 0..6 {
-        let (node, is_kill) = (fault % 3, fault < 3);
+        let node = fault % 3;
+        let is_kill = fault < 3;
         shop.allowed.send_replace((fault + 1) * SALES_OF_A_FAULT);
         shop.wait_for_sales(fault * SALES_OF_A_FAULT + 5).await;
         shop.failed.store(node, Ordering::Relaxed);

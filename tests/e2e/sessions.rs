@@ -29,8 +29,10 @@ async fn with_all_kinds(nodes: usize) -> Cluster {
 async fn every_response_of_a_key_has_the_next_token_through_any_node() {
     let cluster = with_all_kinds(4).await;
     for bucket in ["plain", "exact", "documents"] {
-        let (key, mut session) = (format!("/v1/kv/{bucket}/k"), "new".to_owned());
-        let (at_one, touch) = (format!("{key}?r=1"), format!("{key}?ttl=1h"));
+        let key = format!("/v1/kv/{bucket}/k");
+        let mut session = "new".to_owned();
+        let at_one = format!("{key}?r=1");
+        let touch = format!("{key}?ttl=1h");
         let steps = [
             (Request::get(&at_one), 404),
             (Request::new("PATCH", &touch), 404),

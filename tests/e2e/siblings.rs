@@ -84,7 +84,8 @@ async fn an_lww_bucket_never_answers_300() {
                 let put = Request::put(&target, format!("{task}/{round}"));
                 // Half of the writes use the context `none`, which would create a sibling.
                 let put = if round % 2 == 0 { put.context("none") } else { put };
-                let (writer, reader) = ((task + round) % 3, (task + round + 1) % 3);
+                let writer = (task + round) % 3;
+                let reader = (task + round + 1) % 3;
                 clients[writer].send(&put).await.expect("an answer").expect(204);
                 let answer = clients[reader].send(&Request::get(&target)).await;
                 answer.expect("an answer").expect(200);

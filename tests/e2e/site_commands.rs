@@ -26,7 +26,8 @@ impl SiteShell {
     }
 
     fn as_admin_of(site: &Secured) -> Self {
-        let (node, ca) = (site.cluster.http(0), site.certificates.file("authority"));
+        let node = site.cluster.http(0);
+        let ca = site.certificates.file("authority");
         let token = site.cluster.nodes[0].data_dir().join("admin-token");
         Self {
             flags: format!("--node {node} --ca {} --token-file {}", ca.display(), token.display()),
@@ -85,7 +86,8 @@ async fn two_sites() -> ([Cluster; 2], [SiteShell; 2]) {
 }
 
 async fn start_dev(folder: &Path, base_port: &Port, log: &str) -> Process {
-    let (data, port) = (folder.join("dev"), base_port.number());
+    let data = folder.join("dev");
+    let port = base_port.number();
     let line =
         format!("dev --sites fra,nyc --nodes 1 --base-port {port} --data-dir {}", data.display());
     let mut command = process::command(&words(&line));
@@ -118,8 +120,11 @@ async fn run_page(folder: &Path, nodes: [(&str, SocketAddr); 4]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_manual_works_on_dev_sites_and_a_restart_keeps_their_state() {
-    let (ports, folder) = (Port::row(&[0, 1, 10, 11]), tempfile::tempdir().expect("a folder"));
-    let (folder, fra, nyc) = (folder.path(), ports[0].address(), ports[2].address());
+    let ports = Port::row(&[0, 1, 10, 11]);
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    let fra = ports[0].address();
+    let nyc = ports[2].address();
     let dev = start_dev(folder, &ports[0], "first.log").await;
     assert!(folder.join("dev/nyc/node-1/starling.toml").exists());
     let clusters = [Cluster::start(1).await, Cluster::start(1).await];
@@ -204,8 +209,8 @@ async fn secured_sites_share_a_bucket_until_the_operator_confirms_the_end() {
     let sites = [Secured::start(1, settings).await, Secured::start(1, settings).await];
     let [fra, nyc] = sites.each_ref().map(SiteShell::as_admin_of);
     for (here, name, other) in [(&fra, "nyc", &sites[1]), (&nyc, "fra", &sites[0])] {
-        let (file, ca) =
-            (other.cluster.folder().join("token"), other.certificates.file("authority"));
+        let file = other.cluster.folder().join("token");
+        let ca = other.certificates.file("authority");
         let create = "token create site --rights replicate --buckets *";
         fs::write(&file, SiteShell::as_admin_of(other).ok(create).await).expect("written");
         let add = format!("site add {name} --url {} --site-ca {}", other.url(0, ""), ca.display());

@@ -39,7 +39,8 @@ fn patch_bucket(bucket: &str, properties: &Value) -> Request {
 
 /// Tries one node after the other while failures are temporary.
 pub(crate) async fn retried(nodes: &[SocketAddr], request: Request) -> Answer {
-    let (deadline, mut turn) = (Instant::now() + PATIENCE, 0);
+    let deadline = Instant::now() + PATIENCE;
+    let mut turn = 0;
     loop {
         // The future is large, and tests join many of them.
         match Box::pin(ask(nodes[turn % nodes.len()], &request)).await {
@@ -80,7 +81,8 @@ async fn wait_state(site: &Cluster, bucket: &str, state: &str) {
 async fn wait_caught_up(site: &Cluster, bucket: &str) {
     let begun = Instant::now();
     loop {
-        let (waited, pull) = (begun.elapsed(), pull(site, bucket).await);
+        let waited = begun.elapsed();
+        let pull = pull(site, bucket).await;
         if pull["behind_seconds"].as_f64().is_some_and(|behind| behind < waited.as_secs_f64()) {
             return;
         }
@@ -236,7 +238,8 @@ async fn assert_merged(fra: &Cluster, nyc: &Cluster, count: u32) {
 async fn wait_purged(site: &Cluster) {
     eventually("the deletions are purged", PATIENCE, || async {
         sleep(Duration::from_millis(200)).await;
-        let (mut purged, mut left) = (0.0, 0.0);
+        let mut purged = 0.0;
+        let mut left = 0.0;
         for i in 0..site.nodes.len() {
             purged += site.metric(i, "starling_purged_keys_total").await;
             left += site.metric(i, "starling_tombstones").await;

@@ -41,8 +41,9 @@ impl SharedNode {
 
     /// Makes a token for the buckets `own*`, and returns its secret and its path.
     async fn token(&self, mut options: Value) -> (String, String) {
-        (options["name"], options["rights"], options["buckets"]) =
-            (json!("t"), json!(["read", "write"]), json!(["own*"]));
+        options["name"] = json!("t");
+        options["rights"] = json!(["read", "write"]);
+        options["buckets"] = json!(["own*"]);
         let made = self.rule("POST", "/v1/tokens", options).await.expect(201).json();
         (
             made["secret"].as_str().expect("a secret").into(),
@@ -318,11 +319,12 @@ async fn a_body_is_charged_once_whether_or_not_its_request_succeeds() {
     let (token, path) = node.token(json!({})).await;
     let text = "x".repeat(BODY_BYTES);
     let batch = |is_atomic: bool, mut operation: Value| {
-        (operation["bucket"], operation["key"]) = (json!("BUCKET"), json!("k"));
+        operation["bucket"] = json!("BUCKET");
+        operation["key"] = json!("k");
         json!({"atomic": is_atomic, "operations": [operation]}).to_string()
     };
-    let (put, wrong) =
-        (json!({"method": "PUT", "text": text}), json!({"method": "POST", "edit": text}));
+    let put = json!({"method": "PUT", "text": text});
+    let wrong = json!({"method": "POST", "edit": text});
     let announced = |bytes: usize| format!("Content-Length: {bytes}\r\n");
     let cases = [
         ("PUT /v1/kv/BUCKET/k", String::new(), text.clone(), 204, 1),
@@ -404,7 +406,8 @@ async fn a_token_pays_for_a_forbidden_or_unreadable_batch_and_the_bucket_does_no
 async fn a_request_that_neither_sends_nor_gets_a_value_costs_no_bytes() {
     let node = SharedNode::start().await;
     for kind in ["declared", "documents", "exact"] {
-        let (properties, key) = (format!("/v1/buckets/{kind}"), format!("/v1/kv/{kind}/k"));
+        let properties = format!("/v1/buckets/{kind}");
+        let key = format!("/v1/kv/{kind}/k");
         node.rule("PATCH", &properties, json!({kind: true, "changes": true})).await.expect(200);
         node.rule("PUT", &key, json!({"text": "x".repeat(BODY_BYTES)})).await.expect(204);
         node.rule("PATCH", &properties, json!({"limits": low_rate()})).await.expect(200);

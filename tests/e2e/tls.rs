@@ -65,7 +65,8 @@ async fn expired(certificates: &Certificates, name: &str) -> PairFiles {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_with_certificates_serve_and_untrusted_peers_get_no_response() {
     let secured = Secured::start(3, "").await;
-    let (cluster, certificates) = (&secured.cluster, &secured.certificates);
+    let cluster = &secured.cluster;
+    let certificates = &secured.certificates;
     for i in 0..3 {
         let path = format!("/v1/kv/tls/key-{i}");
         assert_eq!(secured.ask(i, Method::PUT, &path, "value").await.0, 204);

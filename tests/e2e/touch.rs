@@ -117,7 +117,8 @@ async fn a_write_that_is_guarded_by_a_date_replaces_only_what_was_read() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_touch_does_not_replace_a_newer_write_that_only_its_context_knows() {
     let mut cluster = Cluster::start(2).await;
-    let (target, at_one) = ("/v1/kv/sessions/ada", "/v1/kv/sessions/ada?consistency=one");
+    let target = "/v1/kv/sessions/ada";
+    let at_one = "/v1/kv/sessions/ada?consistency=one";
     cluster.ask(0, Request::put(target, "old")).await.expect(204);
     cluster.kill9(1);
     let new = cluster.ask(0, Request::put(at_one, "new")).await.expect(204);

@@ -96,7 +96,8 @@ async fn a_forwarded_write_is_in_the_trace_of_its_request() {
         };
         let trace = collector.wait(&trace, is_whole).await;
         assert_one_tree(&trace);
-        let (writes, commits) = (named(&trace, "write"), named(&trace, "commit"));
+        let writes = named(&trace, "write");
+        let commits = named(&trace, "commit");
         forwards += writes.len();
         assert!(nodes(&writes).is_subset(&nodes(&commits)), "the forwarding target commits");
     }

@@ -71,7 +71,8 @@ impl<'a> Verification<'a> {
 }
 
 async fn keys(cluster: &Cluster, bucket: &str) -> Vec<String> {
-    let (mut keys, mut cursor) = (Vec::new(), String::new());
+    let mut keys = Vec::new();
+    let mut cursor = String::new();
     loop {
         let list = Request::get(format!("/v1/keys/{bucket}?limit=1000{cursor}"));
         let page = cluster.ask(0, list).await.json();
@@ -166,7 +167,8 @@ async fn too_few_operations_prove_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bucket_in_use_and_nodes_of_two_clusters_are_refused() {
-    let (cluster, other) = (Cluster::start(1).await, Cluster::start(1).await);
+    let cluster = Cluster::start(1).await;
+    let other = Cluster::start(1).await;
     let node = cluster.http(0).to_string();
     cluster.ask(0, Request::put("/v1/kv/carts/ada", "tea")).await.expect(204);
     let output = run(&["verify", "--node", &node, "--bucket", "carts"]).await;
@@ -187,11 +189,13 @@ async fn a_bucket_in_use_and_nodes_of_two_clusters_are_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn later_runs_need_only_the_rights_read_and_write() {
     let secured = Secured::start(1, "auth = \"enforce\"\n").await;
-    let (url, ca) = (secured.url(0, ""), secured.certificates.file("authority"));
+    let url = secured.url(0, "");
+    let ca = secured.certificates.file("authority");
     let with_token = async |token: &str, arguments: &[&str]| {
         let file = secured.cluster.folder().join("token");
         fs::write(&file, token).expect("written");
-        let (ca, file) = (ca.display().to_string(), file.display().to_string());
+        let ca = ca.display().to_string();
+        let file = file.display().to_string();
         run(&[arguments, &["--node", &url, "--ca", &ca, "--token-file", &file]].concat()).await
     };
     let admin = secured.token(0).expect("a token");
@@ -200,7 +204,8 @@ async fn later_runs_need_only_the_rights_read_and_write() {
             ["token", "create", name, "--rights", rights, "--buckets", "starling-verify*"];
         String::from_utf8(with_token(&admin, &arguments).await.stdout).expect("a token")
     };
-    let (reader, writer) = (create("reader", "read").await, create("writer", "read,write").await);
+    let reader = create("reader", "read").await;
+    let writer = create("writer", "read,write").await;
     // Such a short run ends as "not proved" (exit code 4), unless the token lacks a right.
     let verify = async |token| with_token(token, &["verify", "--duration=1s", "--rate=1"]).await;
 
@@ -212,7 +217,8 @@ async fn later_runs_need_only_the_rights_read_and_write() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sites_that_know_each_other_are_sound_and_keep_no_bucket() {
-    let (fra, nyc) = (Cluster::start(1).await, Cluster::start(1).await);
+    let fra = Cluster::start(1).await;
+    let nyc = Cluster::start(1).await;
     let site = format!("--site={}", nyc.http(0));
     let output = run(&["verify", "--node", &fra.http(0).to_string(), &site]).await;
     assert!(stderr(&output).contains("starling site add"), "{output:?}");

@@ -203,7 +203,8 @@ async fn a_refusal_says_what_is_wrong() {
         (Some(5), "lacks the right write in bucket b;"),
     ] {
         let reply = ask(&mut client, "PUT", "/v1/kv/b/k", id).await;
-        let (code, detail) = (reply.problem(), reply.json()["detail"].to_string());
+        let code = reply.problem();
+        let detail = reply.json()["detail"].to_string();
         assert!(detail.contains(part), "{id:?}: {code} {detail}");
         assert!(!detail.contains("0707"), "no secret: {detail}");
         assert_eq!(reply.json()["maybe_applied"], false);

@@ -41,7 +41,9 @@ fn not_there() -> Step {
 async fn each_operation_has_the_result_of_a_request_of_its_own() {
     let server = Server::start().await;
     let mut client = server.client().await;
-    let (set, reached, context) = (Some(EtagSet(0xab)), answered(), "now".to_owned());
+    let set = Some(EtagSet(0xab));
+    let reached = answered();
+    let context = "now".to_owned();
     let changed =
         OperationError::PreconditionFailed { set, context, reached, epoch: Epoch::new(7) };
     for step in [wrote(), one("value"), siblings(b"s"), not_there(), Step::Fails(changed), one("x")]
@@ -56,7 +58,8 @@ async fn each_operation_has_the_result_of_a_request_of_its_own() {
     assert_eq!(reply.header("content-type"), Some("application/json"));
     assert_eq!(reply.header("cache-control"), Some("no-store"));
     let context = "a-context-token-made-up";
-    let (etag, modified) = (format!("\"{SET}\""), "1994-11-06T08:49:37.042Z");
+    let etag = format!("\"{SET}\"");
+    let modified = "1994-11-06T08:49:37.042Z";
     let answer = reply.json();
     let results = answer["results"].as_array().expect("a list");
     assert_eq!((&answer["failed"], results.len()), (&json!(2), 6));

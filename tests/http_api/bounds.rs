@@ -324,10 +324,12 @@ async fn requests_beyond_the_limit_are_429_and_health_is_exempt() {
 #[tokio::test]
 async fn the_largest_request_of_another_site_reaches_a_busy_node() {
     let (server, _busy) = busy_server().await;
-    let (digest, longest_key) = ("f".repeat(16), "A".repeat(2_731));
+    let digest = "f".repeat(16);
+    let longest_key = "A".repeat(2_731);
     let keys = vec![json!({"key64": longest_key, "digests": [digest, digest]}); 1_000];
     let body = json!({"from": "1", "to": "2", "feature_level": 3, "ask": "holds", "keys": keys});
-    let (mut site, headers) = (server.client().await, [("Content-Type", "application/json")]);
+    let mut site = server.client().await;
+    let headers = [("Content-Type", "application/json")];
     let reply = site.ask_with(("POST", "/v1/replication/b"), &headers, body.to_string()).await;
     // This error comes from the scripted node, which proves that the request was not rejected as overload.
     assert_eq!(reply.json()["detail"], UNSCRIPTED);
@@ -351,8 +353,8 @@ async fn rejections_are_identical_on_the_fast_and_the_normal_path() {
         let mine = [headers, &[("X-Request-Id", "mine")]].concat();
         let with_id = other.ask(method, target, &mine).await;
         assert_eq!(with_id.header("starling-request-id"), Some("mine"));
-        let (first, second) =
-            (other.ask(method, target, headers).await, other.ask(method, target, headers).await);
+        let first = other.ask(method, target, headers).await;
+        let second = other.ask(method, target, headers).await;
         assert_eq!(first.status, 429);
         assert_eq!(first.header("starling-replayed").is_some(), !headers.is_empty());
         assert_ne!(first.header("starling-request-id"), second.header("starling-request-id"));
@@ -362,7 +364,8 @@ async fn rejections_are_identical_on_the_fast_and_the_normal_path() {
                 (first.problem(), second.problem()),
                 ("overloaded".into(), "overloaded".into())
             );
-            let (mut short, mut long) = (first.json(), with_id.json());
+            let mut short = first.json();
+            let mut long = with_id.json();
             short["request_id"] = "".into();
             long["request_id"] = "".into();
             assert_eq!(short, long, "{method}");

@@ -11,7 +11,8 @@ use crate::node::{SET, Server, Step, answered, one, siblings};
 async fn a_read_with_a_current_etag_is_304() {
     let server = Server::start().await;
     let mut client = server.client().await;
-    let (plain, json) = (format!("\"{SET}\""), format!("\"{SET}.j\""));
+    let plain = format!("\"{SET}\"");
+    let json = format!("\"{SET}.j\"");
     let several = format!("\"x\", W/\"{SET}\"");
     for tags in [&plain, "*", &several] {
         for method in ["GET", "HEAD"] {
@@ -64,8 +65,10 @@ fn detail(reply: &Reply) -> String {
 async fn a_tag_that_can_match_nothing_is_pointed_out() {
     let server = Server::start().await;
     let mut client = server.client().await;
-    let (own, weak) = (format!("\"{SET}\""), format!("W/\"{SET}\""));
-    let (changed, both) = (format!("\"{SET}-gzip\""), format!("{weak}, {own}"));
+    let own = format!("\"{SET}\"");
+    let weak = format!("W/\"{SET}\"");
+    let changed = format!("\"{SET}-gzip\"");
+    let both = format!("{weak}, {own}");
     for (tags, part) in [
         (&weak, "without the W/"),
         (&changed, "Starling did not issue"),
@@ -103,7 +106,8 @@ async fn a_date_becomes_the_condition_that_the_key_is_as_it_was_read() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let before = "Sun, 06 Nov 1994 08:49:36 GMT";
-    let (same, never) = (vec![EtagSet(0xab)], Vec::new());
+    let same = vec![EtagSet(0xab)];
+    let never = Vec::new();
     let missing = || Step::Found(Shown::Nothing { deleted: false }, 0);
     for (found, date, context, sets) in [
         (one("v"), WRITTEN, None, &same),

@@ -60,8 +60,10 @@ async fn large_values_that_do_not_fit_are_429_and_small_ones_are_taken() {
 #[tokio::test]
 async fn small_values_with_long_headers_wait_for_their_memory() {
     let server = small_server(limits()).await;
-    let (mut client, long_type) = (server.client().await, format!("a/{}", "b".repeat(30_000)));
-    let (put, headers) = (("PUT", "/v1/kv/b/k"), [("Content-Type", &*long_type)]);
+    let mut client = server.client().await;
+    let long_type = format!("a/{}", "b".repeat(30_000));
+    let put = ("PUT", "/v1/kv/b/k");
+    let headers = [("Content-Type", &*long_type)];
     let others = server.script.memory.admit_small(250_000).await.expect("it is free");
     let reply = client.ask_with(put, &headers, vec![0; 10]).await;
     assert_eq!((reply.status, reply.problem().as_str()), (429, "overloaded"));

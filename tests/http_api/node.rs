@@ -480,7 +480,8 @@ impl Service for Script {
             records_repaired: 7,
             bytes_moved: 70,
         };
-        let (hints, pairs) = (vec![hints], vec![pair]);
+        let hints = vec![hints];
+        let pairs = vec![pair];
         Ok(RepairView { debt_seconds: 1.5, hints, pairs, nodes: Vec::new() })
     }
 
@@ -506,7 +507,8 @@ impl Service for Script {
         self.changes.lock().expect("no panic").push(request);
         let refused = self.refused_change.lock().expect("no panic").take();
         let balance = BalanceView { before: 1.25, after: 1.0 };
-        let (moves, violations) = (Vec::new(), vec!["4 nodes vote".into()]);
+        let moves = Vec::new();
+        let violations = vec!["4 nodes vote".into()];
         let view = PlanView {
             epoch: 7,
             moves,

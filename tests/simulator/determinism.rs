@@ -40,7 +40,8 @@ fn the_trace_detail_does_not_change_a_run() {
 
 #[test]
 fn runs_are_as_large_as_promised() {
-    let (mut operations, mut succeeded) = (0, 0);
+    let mut operations = 0;
+    let mut succeeded = 0;
     for seed in 0..20 {
         let scenario = Scenario::from_seed(seed);
         assert!((3..=7).contains(&scenario.nodes));

@@ -37,7 +37,8 @@ fn no_input_of_a_short_run_fails() {
 fn regression_inputs_pass() {
     for line in FAILED.lines().filter(|line| !line.starts_with('#')) {
         let mut words = line.split_whitespace();
-        let (name, digits) = (words.next(), words.next().and_then(parse_hex));
+        let name = words.next();
+        let digits = words.next().and_then(parse_hex);
         let target = targets().find(|target| Some(target.name) == name).expect(line);
         let reading = read(target, &digits.expect(line), most_bytes);
         assert!(reading.is_ok(), "{line}: {reading:?}");

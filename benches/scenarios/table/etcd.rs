@@ -35,7 +35,8 @@ pub(super) async fn call(
     std::future::poll_fn(|context| node.poll_ready(context)).await?;
     let (response, mut stream) = node.send_request(request.body(())?, false)?;
     stream.send_data(message(key, value), true)?;
-    let (mut body, mut bytes) = (response.await?.into_body(), 0);
+    let mut body = response.await?.into_body();
+    let mut bytes = 0;
     while let Some(data) = body.data().await {
         let length = data?.len();
         body.flow_control().release_capacity(length)?;

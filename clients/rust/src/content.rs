@@ -28,7 +28,8 @@ pub(crate) struct Content {
 impl Content {
     /// Takes an encoded value. It has the content type of its format, and no metadata.
     pub(crate) fn new<F: Format>(data: Vec<u8>) -> Self {
-        let (content_type, is_json) = (F::CONTENT_TYPE.into(), F::CONTENT_TYPE == JSON);
+        let content_type = F::CONTENT_TYPE.into();
+        let is_json = F::CONTENT_TYPE == JSON;
         Self { data: data.into(), content_type, encoding: None, is_json, meta: BTreeMap::new() }
     }
 

@@ -200,7 +200,8 @@ impl Listed {
     }
 
     pub(crate) fn into_entry(self, key: Key) -> Entry {
-        let (content_type, content_encoding) = (self.content_type, self.content_encoding);
+        let content_type = self.content_type;
+        let content_encoding = self.content_encoding;
         let only = self.value.map(|value| Version {
             id: self.version.clone(),
             content_type,

@@ -98,7 +98,8 @@ fn are_same_sites(wanted: &Value, current: &Value) -> bool {
 
 /// The length of a duration such as `"1h30m"`.
 fn length(duration: &Value) -> Option<Duration> {
-    let (mut rest, mut ms) = (duration.as_str()?, 0.0);
+    let mut rest = duration.as_str()?;
+    let mut ms = 0.0;
     while !rest.is_empty() {
         let (number, behind) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
         let (unit, unit_ms) = UNITS.iter().find(|(unit, _)| behind.starts_with(unit))?;

@@ -90,7 +90,8 @@ async fn a_lost_response_causes_a_retry_except_for_a_post() {
 
 #[tokio::test]
 async fn unreachable_nodes_are_reported_with_advice() {
-    let ((one, _one), (other, _other)) = (closed(), closed());
+    let (one, _one) = closed();
+    let (other, _other) = closed();
     let why = "Connection refused (os error 111)";
     let advice = "is the node running? Name another one with --node";
     let said = failure(&one, "POST").await;

@@ -84,7 +84,8 @@ struct FollowedBucket<'a> {
 
 impl<'a> FollowedBucket<'a> {
     async fn open(follower: &'a Follower<'a>, history: &'a History<'a>) -> anyhow::Result<Self> {
-        let (_permit, bucket) = (follower.lists.acquire().await?, &history.bucket);
+        let _permit = follower.lists.acquire().await?;
+        let bucket = &history.bucket;
         follower.claims.refuse_vanished()?;
         let term = follower.claims.term();
         history.target.remove_half_written(&history.folder());
@@ -154,8 +155,8 @@ impl<'a> FollowedBucket<'a> {
 
     /// Reads pages while the bucket is wanted. Never returns.
     async fn read_pages(&self) {
-        let (mut nodes, mut trouble) =
-            (NodeRotation::new(self.follower.nodes), self.trouble(Side::Cluster));
+        let mut nodes = NodeRotation::new(self.follower.nodes);
+        let mut trouble = self.trouble(Side::Cluster);
         let reading = async {
             while self.is_wanted() {
                 let began = Instant::now();
@@ -186,7 +187,8 @@ impl<'a> FollowedBucket<'a> {
         nodes: &mut NodeRotation<'_>,
         is_retry: bool,
     ) -> anyhow::Result<bool> {
-        let (follower, bucket) = (self.follower, &self.history.bucket);
+        let follower = self.follower;
+        let bucket = &self.history.bucket;
         while self.recorder.borrow().bytes() > MOST_BUFFERED_BYTES / 2 {
             sleep(TICK).await;
         }
@@ -238,10 +240,13 @@ impl<'a> FollowedBucket<'a> {
 
     /// Stores files. Returns after the last one, or if another follower has taken over.
     async fn store_files(&self) {
-        let (follower, bucket) = (self.follower, &self.history.bucket);
-        let (mut trouble, mut stored_at) = (self.trouble(Side::Target), Instant::now());
+        let follower = self.follower;
+        let bucket = &self.history.bucket;
+        let mut trouble = self.trouble(Side::Target);
+        let mut stored_at = Instant::now();
         while follower.claims.holds(bucket) {
-            let (is_last, waited) = (self.has_read_all.get(), stored_at.elapsed());
+            let is_last = self.has_read_all.get();
+            let waited = stored_at.elapsed();
             let has_first_mark = self.stored_until_ms.get().is_none()
                 && self.recorder.borrow().head().last_mark.is_some();
             let is_due = waited >= STORE_EVERY || has_first_mark || self.is_memory_short();
@@ -268,7 +273,8 @@ impl<'a> FollowedBucket<'a> {
 
     /// Stores the sealed files while the claim is certain. Returns false if the history has another tip than expected.
     async fn store_sealed(&self) -> anyhow::Result<bool> {
-        let (follower, history) = (self.follower, self.history);
+        let follower = self.follower;
+        let history = self.history;
         while let Some(term) =
             follower.claims.term().filter(|_| follower.claims.holds(&history.bucket))
         {
@@ -319,8 +325,8 @@ impl<'a> FollowedBucket<'a> {
     }
 
     fn set_end(&self, quiet: Option<Mark>) {
-        let (file, followed_ms) =
-            (self.stored.get().unwrap_or_default(), self.recorder.borrow().followed_ms());
+        let file = self.stored.get().unwrap_or_default();
+        let followed_ms = self.recorder.borrow().followed_ms();
         self.follower.claims.set_end(
             &self.history.bucket,
             HistoryEnd { file, followed_ms, quiet, ..HistoryEnd::default() },

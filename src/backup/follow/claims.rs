@@ -63,7 +63,8 @@ impl<'a> Claims<'a> {
         workspace: &Workspace,
     ) -> anyhow::Result<Self> {
         let id = random_id()?;
-        let (cluster, predecessor) = (cluster.to_owned(), Cell::new(workspace.replace_owner(id)?));
+        let cluster = cluster.to_owned();
+        let predecessor = Cell::new(workspace.replace_owner(id)?);
         let (note, others, needed, held, due, looked, trusted_until, term) = Default::default();
         Ok(Self {
             target,
@@ -167,7 +168,8 @@ impl<'a> Claims<'a> {
         if lacks_some || self.term().is_none() || uptime() > self.looked.get() + LOOK_EVERY {
             self.look().await?;
         }
-        let (mut claims, began) = (self.unclaimed(needed), uptime());
+        let mut claims = self.unclaimed(needed);
+        let began = uptime();
         self.held.borrow_mut().retain(|bucket| claims.contains(bucket));
         self.store(claims.clone()).await?;
         // Only the ends that were just stored make the notes of dead followers unnecessary.
@@ -238,7 +240,8 @@ impl<'a> Claims<'a> {
 
     /// Reads the other followers' notes.
     async fn look(&self) -> anyhow::Result<()> {
-        let (began, mut others) = (uptime(), BTreeMap::new());
+        let began = uptime();
+        let mut others = BTreeMap::new();
         let passed = began.saturating_sub(self.looked.get()).min(NOTE_EVERY);
         let mut followers = self.target.followers(&self.cluster).await?;
         followers.retain(|id| *id != self.id.get() && !self.former_ids.borrow().contains(id));

@@ -66,17 +66,16 @@ impl<'a> Trouble<'a> {
     pub(super) fn check<T>(&mut self, outcome: anyhow::Result<T>) -> Option<T> {
         if let Err(error) = &outcome {
             self.events.metrics.count_failure(self.side);
-            let (now, grace) = (
-                Instant::now(),
-                if self.side == Side::Cluster { FAILOVER } else { Duration::ZERO },
-            );
+            let now = Instant::now();
+            let grace = if self.side == Side::Cluster { FAILOVER } else { Duration::ZERO };
             if now >= *self.due.get_or_insert(now + grace) {
                 self.events.tell(
                     "failing",
                     self.bucket,
                     &format!("{}; still trying", in_one_line(error)),
                 );
-                (self.due, self.has_told) = (Some(now + REPEAT_EVERY), true);
+                self.due = Some(now + REPEAT_EVERY);
+                self.has_told = true;
             }
         } else if self.due.take().is_some() && std::mem::take(&mut self.has_told) {
             let news = if self.side == Side::Cluster {

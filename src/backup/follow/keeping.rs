@@ -70,8 +70,10 @@ impl Keeping<'_> {
 
     /// Stores the state before a file as a copy. Each attempt makes the same parts.
     pub(super) async fn copy_before(&self, file: usize, seen: ScratchMap) -> anyhow::Result<()> {
-        let (timeline, history) = (self.timeline, &self.timeline.history);
-        let (replaces, mut previous) = (timeline.files[file].name.predecessor(), FileId::default());
+        let timeline = self.timeline;
+        let history = &self.timeline.history;
+        let replaces = timeline.files[file].name.predecessor();
+        let mut previous = FileId::default();
         let mut store = async |part: &mut FileBuilder, is_last| {
             let content = part.finish(&FileHead::default());
             let name = FileName::after(
@@ -87,8 +89,8 @@ impl Keeping<'_> {
                 history.target.put(&history.path(&name), content).await
             }
         };
-        let (mut state, mut part) =
-            (timeline.state_at(Point::before(file), &[], seen), FileBuilder::default());
+        let mut state = timeline.state_at(Point::before(file), &[], seen);
+        let mut part = FileBuilder::default();
         while let Some(changes) = state.try_next().await? {
             for change in changes {
                 part.push(&change);

@@ -67,7 +67,8 @@ impl FollowerMetrics {
     /// Sets the number of all buckets, and those whose histories this follower is responsible for.
     pub(super) fn set_buckets(&self, count: usize, own: &BTreeSet<&Bucket>) {
         self.buckets.set(count as i64);
-        let (mut latest_ms, now_ms) = (self.latest_ms.lock(), self.clock.now_ms());
+        let mut latest_ms = self.latest_ms.lock();
+        let now_ms = self.clock.now_ms();
         latest_ms.retain(|bucket, _| own.contains(bucket));
         for bucket in own {
             latest_ms.entry((*bucket).clone()).or_insert(now_ms);
@@ -94,7 +95,8 @@ impl FollowerMetrics {
             let seconds = age_ms / 1_000;
             behind.get_or_create(&[("bucket", bucket.to_string())]).set(seconds as i64);
         }
-        let (mut registry, mut text) = (Registry::with_prefix("starling_history"), String::new());
+        let mut registry = Registry::with_prefix("starling_history");
+        let mut text = String::new();
         registry.register(
             "behind_seconds",
             "The age of the latest moment that can be restored",

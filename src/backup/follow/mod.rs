@@ -161,8 +161,8 @@ impl<'a> Follower<'a> {
         // Wrong credentials should end the command. Later failures of the target only delay it.
         target.followers(&cluster.id).await?;
         let place = target.folder().map_or(target.name.as_str().into(), |it| it.to_string_lossy());
-        let (identity, mut has_told) =
-            (json!(["follow", place, cluster.id, options.bucket]).to_string(), false);
+        let identity = json!(["follow", place, cluster.id, options.bucket]).to_string();
+        let mut has_told = false;
         let workspace = loop {
             match Workspace::open(options.work_dir.as_deref(), &identity) {
                 Err(error) if error.is::<InUse>() => {}
@@ -264,8 +264,8 @@ impl<'a> Follower<'a> {
 
     /// Keeps the clock and the wanted buckets up to date. Returns if another cluster responds.
     async fn watch_cluster(&self) -> ClusterFacts {
-        let (mut nodes, mut trouble) =
-            (NodeRotation::new(self.nodes), Trouble::new(self.events, Side::Cluster, None));
+        let mut nodes = NodeRotation::new(self.nodes);
+        let mut trouble = Trouble::new(self.events, Side::Cluster, None);
         loop {
             match trouble.check(nodes.look(&self.cluster.id, &self.clock).await) {
                 Some(ClusterNews::OtherCluster(cluster)) => {
@@ -297,8 +297,8 @@ impl<'a> Follower<'a> {
     }
 
     async fn renew_claims(&self) {
-        let (mut trouble, mut awaited) =
-            (Trouble::new(self.events, Side::Target, None), BTreeSet::new());
+        let mut trouble = Trouble::new(self.events, Side::Target, None);
+        let mut awaited = BTreeSet::new();
         loop {
             sleep(TICK).await;
             let mut needed = self.running.borrow().clone();

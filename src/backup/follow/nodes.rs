@@ -62,7 +62,8 @@ fn has_majority(view: &ClusterView) -> bool {
 async fn cluster_view(
     mut get: impl AsyncFnMut(&str) -> anyhow::Result<Answer>,
 ) -> anyhow::Result<(ClusterView, Instant)> {
-    let (asked, response) = (Instant::now(), get("/v1/cluster?local=true").await?);
+    let asked = Instant::now();
+    let response = get("/v1/cluster?local=true").await?;
     let view = read_supported(&json(&response)?)?;
     if ReportedTime::of(&view, asked)?.agrees_with(NodeClock::local()) {
         return Ok((view, asked));
@@ -161,7 +162,8 @@ impl<'a> NodeRotation<'a> {
     }
 
     async fn send(&mut self, request: impl FnOnce(&Client) -> Request) -> anyhow::Result<Answer> {
-        let (asked, patience) = (Instant::now(), self.patience);
+        let asked = Instant::now();
+        let patience = self.patience;
         let response = timeout(patience, send(request(&self.nodes.client(self.current)))).await;
         // A large page on a slow line needs more time.
         self.patience = (2 * asked.elapsed()).clamp(FIRST_PATIENCE, MOST_PATIENCE);
@@ -234,7 +236,8 @@ impl<'a> NodeRotation<'a> {
         bounds: PageBounds,
     ) -> anyhow::Result<Option<FeedPage>> {
         loop {
-            let (since, seconds) = (position.unwrap_or("beginning"), self.patience.as_secs() - 1);
+            let since = position.unwrap_or("beginning");
+            let seconds = self.patience.as_secs() - 1;
             let response =
                 self.send(|node| page_request(node, bucket, since, bounds, seconds)).await?;
             if response.header("starling-error") == Some("invalid-position")

@@ -81,7 +81,8 @@ impl Recorder {
             self.seal();
         }
         self.head = FileHead { properties, default_n, ..FileHead::default() };
-        (self.is_reset, self.has_news) = (true, true);
+        self.is_reset = true;
+        self.has_news = true;
     }
 
     /// Sets the properties for later marks. `exact` changes only with a reset, so such properties are of another run.
@@ -90,7 +91,8 @@ impl Recorder {
             && properties["exact"] == self.head.properties["exact"]
         {
             self.seal_marks();
-            (self.head.properties, self.head.has_changed) = (properties.clone(), true);
+            self.head.properties = properties.clone();
+            self.head.has_changed = true;
         }
     }
 
@@ -98,7 +100,8 @@ impl Recorder {
     pub(super) fn add(&mut self, changes: Vec<Change>, position: String) {
         for change in changes {
             self.builder.push(&change);
-            (self.head.has_changed, self.has_news) = (true, true);
+            self.head.has_changed = true;
+            self.has_news = true;
         }
         self.has_new_position |= self.head.position.as_ref() != Some(&position);
         self.head.position = Some(position);
@@ -130,8 +133,10 @@ impl Recorder {
             self.head.marks.pop();
         }
         self.head.marks.push((self.builder.changes, mark));
-        (self.head.last_mark, self.head.has_changed) = (Some(mark), false);
-        (self.ends_quietly, self.has_news) = (is_quiet, self.has_news || !is_quiet);
+        self.head.last_mark = Some(mark);
+        self.head.has_changed = false;
+        self.ends_quietly = is_quiet;
+        self.has_news = self.has_news || !is_quiet;
     }
 
     /// Ends the open file if it has news. With `saves_position`, a new position counts as news.
@@ -160,7 +165,9 @@ impl Recorder {
         self.sealed.push_back((name, content));
         self.previous = name.id;
         self.head.marks.clear();
-        (self.is_reset, self.has_news, self.ends_quietly, self.has_new_position) =
-            (false, false, false, false);
+        self.is_reset = false;
+        self.has_news = false;
+        self.ends_quietly = false;
+        self.has_new_position = false;
     }
 }

@@ -76,8 +76,8 @@ impl<'a> Recording<'a> {
     }
 
     async fn keep(&self, seconds: u64) {
-        let (timeline, folder) =
-            (self.history.timeline().await.unwrap(), tempfile::tempdir().unwrap());
+        let timeline = self.history.timeline().await.unwrap();
+        let folder = tempfile::tempdir().unwrap();
         let keeping = Keeping {
             timeline: &timeline,
             followed_ms: self.recorder.followed_ms(),
@@ -90,7 +90,8 @@ impl<'a> Recording<'a> {
     }
 
     async fn at(&self, ms: u64) -> anyhow::Result<State> {
-        let (timeline, folder) = (self.history.timeline().await?, tempfile::tempdir()?);
+        let timeline = self.history.timeline().await?;
+        let folder = tempfile::tempdir()?;
         let point = timeline.moment(Some(ms)).await?.point;
         let changes =
             timeline.state_at(point, &[], ScratchMap::create(folder.path())?).try_concat().await?;
@@ -111,8 +112,10 @@ fn target() -> BackupTarget {
 
 #[tokio::test(start_paused = true)]
 async fn every_moment_of_the_window_stays_and_the_target_does_not_grow() {
-    let (target, mut random) = (target(), StdRng::seed_from_u64(1));
-    let (mut it, mut model) = (Recording::open(&target).await, BTreeMap::new());
+    let target = target();
+    let mut random = StdRng::seed_from_u64(1);
+    let mut it = Recording::open(&target).await;
+    let mut model = BTreeMap::new();
     for second in 1..=400 {
         advance(Duration::from_secs(1)).await;
         if second % 170 == 0 {
@@ -217,14 +220,16 @@ async fn an_interrupted_copy_replaces_nothing_and_is_finished_later() {
 
 #[tokio::test]
 async fn followers_share_the_buckets_and_take_over_from_their_predecessors() {
-    let (target, folder) = (target(), tempfile::tempdir().unwrap());
+    let target = target();
+    let folder = tempfile::tempdir().unwrap();
     let open = |machine| Workspace::open(Some(folder.path()), machine).unwrap();
     let [one, two] = ["one", "two"].map(open);
     let start = |workspace| Claims::new(&target, "c", workspace).unwrap();
     let buckets = |names: &str| {
         names.split_whitespace().map(|it| Bucket::new(it).unwrap()).collect::<BTreeSet<_>>()
     };
-    let (killed, other) = (start(&one), start(&two));
+    let killed = start(&one);
+    let other = start(&two);
     assert_eq!(killed.renew(&buckets("a b"), &one).await.unwrap(), buckets(""));
     assert_eq!(other.renew(&buckets("b c"), &two).await.unwrap(), buckets("b"));
     let restarted = start(&one);

@@ -72,7 +72,8 @@ impl History<'_> {
     }
 
     async fn refuse_if_followed_by(&self, follower: u64) -> anyhow::Result<()> {
-        let (first, bucket) = (self.target.note(&self.cluster, follower).await?, &self.bucket);
+        let first = self.target.note(&self.cluster, follower).await?;
+        let bucket = &self.bucket;
         if !first.claims.contains(bucket) {
             return Ok(());
         }

@@ -145,7 +145,8 @@ impl HistoryFile {
     fn of_frame(frame: &[u8]) -> Option<Self> {
         let mut plain = vec![0; zstd_safe::get_frame_content_size(frame).ok()??.try_into().ok()?];
         zstd_safe::decompress(&mut plain[..], frame).ok()?;
-        let (mut rest, mut changes) = (Bytes::from(plain), Vec::new());
+        let mut rest = Bytes::from(plain);
+        let mut changes = Vec::new();
         loop {
             let field = take_field(&mut rest)?;
             if rest.is_empty() {

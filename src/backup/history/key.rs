@@ -36,7 +36,8 @@ impl Timeline<'_> {
                     .map_or(Ok(()), &mut ended)
             }
         };
-        let (mut files, mut state) = (self.read(0..self.files.len()), None);
+        let mut files = self.read(0..self.files.len());
+        let mut state = None;
         while let Some((index, HistoryFile { head, changes })) = files.try_next().await? {
             if self.files[index].name.is_reset() {
                 state = None;

@@ -133,8 +133,8 @@ impl BackupTarget {
         if all.iter().any(|history| history.cluster != first.cluster) {
             let mut ends = Vec::new();
             for of_cluster in all.chunk_by(|one, other| one.cluster == other.cluster) {
-                let (history, latest_ms) =
-                    (&of_cluster[0], of_cluster[0].timeline().await?.latest_ms());
+                let history = &of_cluster[0];
+                let latest_ms = of_cluster[0].timeline().await?.latest_ms();
                 let until = latest_ms.map_or("no moment".into(), times::shown_time);
                 ends.push(format!(
                     "{} has {} up to {until}",

@@ -65,7 +65,8 @@ impl Timeline<'_> {
 
     /// The last mark that has ended by this time, or without a time the latest one.
     pub async fn moment(&self, at_ms: Option<u64>) -> anyhow::Result<Moment> {
-        let (stretches, bucket) = (self.stretches(), &self.history.bucket);
+        let stretches = self.stretches();
+        let bucket = &self.history.bucket;
         let Some(last) = stretches.last() else {
             return Err(self.refusal(format!(
                 "the history of {bucket} has no moment, because it has no complete copy of the keys"
@@ -85,7 +86,8 @@ impl Timeline<'_> {
         if found.is_empty() {
             let before =
                 || format!("before the earliest moment, {}", shown_time(stretches[0].span.from_ms));
-            let (time, why) = (shown_time(at_ms), unknown.unwrap_or_else(before));
+            let time = shown_time(at_ms);
+            let why = unknown.unwrap_or_else(before);
             return Err(self.refusal(format!("the history of {bucket} lacks {time}: it is {why}")));
         }
         if found.len() == 1 && unknown.is_none() {
@@ -114,7 +116,8 @@ impl Timeline<'_> {
         };
         match checked.await {
             Err(error) if matches!(error.downcast_ref(), Some(BadFile::Damaged(_))) => {
-                let (mut files, mut sound) = (self.fetch(0..self.files.len()), None);
+                let mut files = self.fetch(0..self.files.len());
+                let mut sound = None;
                 while let Some(Ok((index, _))) = files.next().await {
                     sound = self.files[index].name.span().or(sound);
                 }
@@ -172,7 +175,8 @@ impl Timeline<'_> {
                 let quiet = self
                     .quiet()
                     .filter(|it| it.ended_ms == at_ms && at_ms == stretch.span.until_ms);
-                let (point, mark) = (Point { file, changes }, quiet.unwrap_or(mark));
+                let point = Point { file, changes };
+                let mark = quiet.unwrap_or(mark);
                 return Ok(Moment {
                     point,
                     mark,

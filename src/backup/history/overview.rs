@@ -66,7 +66,8 @@ async fn damaged_files(timeline: &Timeline<'_>) -> anyhow::Result<Vec<Option<Str
         .target
         .progress
         .meter(Work::Bytes("verified", timeline.files.iter().map(|file| file.bytes).sum()));
-    let (mut files, mut damaged) = (timeline.fetch(0..timeline.files.len()), Vec::new());
+    let mut files = timeline.fetch(0..timeline.files.len());
+    let mut damaged = Vec::new();
     while let Some(file) = files.next().await {
         match file.map_err(anyhow::Error::downcast) {
             Ok((_, content)) => bar.advance(content.len() as u64),

@@ -66,7 +66,8 @@ impl Timeline<'_> {
         &self,
         indexes: impl Iterator<Item = usize>,
     ) -> impl Stream<Item = anyhow::Result<(usize, Bytes)>> + Unpin {
-        let (mut indexes, files) = (indexes.peekable(), &self.files);
+        let mut indexes = indexes.peekable();
+        let files = &self.files;
         let weight = |file: &ListedFile| file.bytes.max(BYTES_AT_ONCE / FILES_AT_ONCE);
         let groups = std::iter::from_fn(move || {
             let mut group = vec![indexes.next()?];
@@ -136,7 +137,8 @@ impl Timeline<'_> {
         seen: ScratchMap,
     ) -> impl Stream<Item = anyhow::Result<Vec<Change>>> + Unpin {
         self.backwards(self.run_up_to(point)).map(move |file| {
-            let ((index, changes), mut live) = (file?, Vec::new());
+            let (index, changes) = file?;
+            let mut live = Vec::new();
             let is_copy = self.files[index].name.replaces().is_some();
             for change in changes.into_iter().filter(|change| change.key.starts_with(prefix)) {
                 if !has_value(&change.state) && PlantedBug::DeletionsSkipped.is_planted() {

@@ -49,7 +49,8 @@ impl<'a> History<'a> {
             return Ok(first);
         }
         // A listing is no snapshot: it may show a new file without its predecessor. That one is in the next listing.
-        let (last, mut listed) = (first.last_number(), self.list().await?);
+        let last = first.last_number();
+        let mut listed = self.list().await?;
         listed.retain(|file| file.name.rank().0 <= last);
         Ok(Timeline::of(self.clone(), listed, end))
     }
@@ -72,7 +73,8 @@ impl<'a> Timeline<'a> {
         });
         let mut timeline =
             Self { history, files: Vec::new(), listed, missing: Vec::new(), is_broken: false, end };
-        let (mut next, mut run) = (timeline.last_before(u64::MAX), Vec::new());
+        let mut next = timeline.last_before(u64::MAX);
+        let mut run = Vec::new();
         if (end.expects_files() || !timeline.listed.is_empty())
             && next.is_none_or(|last| last.name.id.number < end.file.number)
         {
@@ -148,7 +150,8 @@ impl<'a> Timeline<'a> {
 
     /// The parts of a copy that replaces this file, the last one first. `None` unless all are there.
     fn whole_copy(&self, replaces: FileId) -> Option<Vec<ListedFile>> {
-        let (rank, kind) = ((replaces.number, true), FileKind::Copy { replaces, is_last: true });
+        let rank = (replaces.number, true);
+        let kind = FileKind::Copy { replaces, is_last: true };
         self.listed_from(rank, 0).filter(|file| file.name.kind == kind).find_map(|last| {
             let parts =
                 std::iter::successors(Some(last), |it| self.find(rank, it.name.predecessor()));
@@ -192,7 +195,8 @@ impl<'a> Timeline<'a> {
         for (index, file) in self.files.iter().enumerate() {
             let Some(mut span) = file.name.span() else { continue };
             if let Some(last) = all.last_mut().filter(|last| last.span.until_ms == span.from_ms) {
-                (last.span.until_ms, last.files) = (span.until_ms, *last.files.start()..=index);
+                last.span.until_ms = span.until_ms;
+                last.files = *last.files.start()..=index;
                 continue;
             }
             // The span may begin at a mark that was deleted with its file.

@@ -43,7 +43,8 @@ impl BucketJob {
 
 impl Restoring<'_> {
     pub(super) async fn prepare(&self) -> anyhow::Result<Vec<BucketJob>> {
-        let (cluster, mut jobs) = (ClusterBuckets::ask(&self.client).await?, Vec::new());
+        let cluster = ClusterBuckets::ask(&self.client).await?;
+        let mut jobs = Vec::new();
         for (source, _) in self.source.buckets() {
             jobs.push(self.job(&cluster, source).await?);
         }

@@ -65,7 +65,8 @@ pub(super) fn send_keys(
     filter: &mut KeyFilter,
     mut sender: EntrySender,
 ) -> anyhow::Result<()> {
-    let (bucket, runtime) = (filter.bucket.clone(), Handle::current());
+    let bucket = filter.bucket.clone();
+    let runtime = Handle::current();
     for partition in &contents.buckets[&bucket] {
         for found in contents.keys(&bucket, *partition) {
             let (key, versions) = found?;

@@ -258,9 +258,11 @@ impl Restoring<'_> {
         }
         let steps = self.source.buckets().iter().map(|(_, steps)| steps).sum();
         let bar = self.client.progress.meter(Work::Steps(steps));
-        let (mut all, mut is_away) = (Restored::default(), false);
+        let mut all = Restored::default();
+        let mut is_away = false;
         for job in jobs {
-            let (bucket, mut counts) = (job.destination.clone(), RestoredKeys::default());
+            let bucket = job.destination.clone();
+            let mut counts = RestoredKeys::default();
             if is_away {
                 all.failed.insert(bucket, "it was not tried, because no node responds".into());
                 continue;
@@ -326,7 +328,8 @@ impl Restoring<'_> {
         workspace: &Workspace,
         bar: &Arc<dyn Meter>,
     ) -> anyhow::Result<()> {
-        let (client, BucketJob { source, destination, .. }) = (&self.client, job);
+        let client = &self.client;
+        let BucketJob { source, destination, .. } = job;
         ensure!(
             !job.would_block_properties,
             "it is empty, and lacks the backup's exact, documents or group_by, which can't be set once it has keys. \
@@ -386,7 +389,9 @@ impl Restoring<'_> {
         workspace: &Workspace,
         bar: &Arc<dyn Meter>,
     ) -> anyhow::Result<()> {
-        let (client, bucket, mut attempts) = (&self.client, &job.destination, 1);
+        let client = &self.client;
+        let bucket = &job.destination;
+        let mut attempts = 1;
         loop {
             let writing = self.write_keys(job, counts, workspace, bar);
             match limits.kept_lifted(client, bucket, writing).await {
@@ -395,7 +400,8 @@ impl Restoring<'_> {
                         && Refused::has_caused(&error, Code::QuotaExceeded) =>
                 {
                     limits.remove(client, bucket).await?;
-                    (*counts, attempts) = (RestoredKeys::default(), attempts + 1);
+                    *counts = RestoredKeys::default();
+                    attempts += 1;
                 }
                 written => return written,
             }
@@ -409,7 +415,8 @@ impl Restoring<'_> {
         workspace: &Workspace,
         bar: &Arc<dyn Meter>,
     ) -> anyhow::Result<()> {
-        let (client, BucketJob { source, destination, .. }) = (&self.client, job);
+        let client = &self.client;
+        let BucketJob { source, destination, .. } = job;
         let limits = self.limits.of_bucket(client, destination).await?;
         let filter = KeyFilter {
             bucket: source.clone(),
@@ -435,7 +442,8 @@ impl Restoring<'_> {
         };
         let last_drop = last_drop(client, destination).await?;
         workspace.advance(source, &BucketProgress::Restore { stage: job.stage, last_drop })?;
-        let (mut read, so_far) = (0, &mut *counts);
+        let mut read = 0;
+        let so_far = &mut *counts;
         let mut aside = Aside::default();
         let refused_so_far = &mut aside;
         // The sender stops waiting when `allowing` is dropped with this closure.
@@ -504,7 +512,8 @@ impl Restoring<'_> {
     /// The buckets that have too few replicas on the nodes being read.
     fn lacking(&self) -> Vec<String> {
         let RestoreSource::Backup(contents) = &self.source else { return Vec::new() };
-        let (read, only) = (&contents.plan, self.options.part.bucket.as_ref());
+        let read = &contents.plan;
+        let only = self.options.part.bucket.as_ref();
         let is_lacking = |bucket: &Bucket| coverage::lacks(read, bucket);
         let named = contents.buckets.keys().filter(|bucket| is_lacking(bucket));
         let mut lacking: Vec<String> = named.map(Bucket::to_string).collect();

@@ -91,7 +91,8 @@ async fn with_newer_history(
     target: &BackupTarget,
     contents: &BackupContents,
 ) -> anyhow::Result<BTreeSet<Bucket>> {
-    let (plan, mut newer) = (&contents.plan, BTreeSet::new());
+    let plan = &contents.plan;
+    let mut newer = BTreeSet::new();
     let ends = target.history_ends(&plan.cluster_id).await?;
     for history in target.histories().await? {
         let end = ends.get(&history.bucket).copied().unwrap_or_default();

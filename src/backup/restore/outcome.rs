@@ -42,7 +42,8 @@ impl RestoredKeys {
     }
 
     pub(super) const fn add(&mut self, batch: &WrittenBatch) {
-        let (deleted, differing) = (batch.deleted.len() as u64, batch.differing.len() as u64);
+        let deleted = batch.deleted.len() as u64;
+        let differing = batch.differing.len() as u64;
         let set_aside = batch.set_aside.len() as u64;
         self.keys += batch.entries - batch.expired - batch.left_alone - batch.in_doubt - set_aside;
         self.refused += set_aside;

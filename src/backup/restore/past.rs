@@ -199,13 +199,14 @@ async fn find<'a>(
     let mut failures = Vec::new();
     let mut left_out = LeftOut::new();
     let _meter = histories[0].target.progress.meter(Work::Unknown("checking the history"));
-    let (target, cluster) = (histories[0].target, histories[0].cluster.clone());
+    let target = histories[0].target;
+    let cluster = histories[0].cluster.clone();
     let mut ends = target.history_ends(&cluster).await?;
     // The history of a running follower is only seconds behind a new backup.
     let needed_ms = at_ms.or(backup.map(|it| it.begun_ms.min(clock.now_ms())));
     for history in histories {
-        let (bucket, end) =
-            (history.bucket.clone(), ends.get(&history.bucket).copied().unwrap_or_default());
+        let bucket = history.bucket.clone();
+        let end = ends.get(&history.bucket).copied().unwrap_or_default();
         let timeline = history.timeline_to(end).await?.awaiting(needed_ms, clock).await?;
         // It has waited for a newer note, which the other buckets need too.
         if timeline.end != end {
@@ -368,7 +369,8 @@ impl Restoring<'_> {
         workspace: &Workspace,
         refused: &mut BTreeMap<Bucket, String>,
     ) -> anyhow::Result<Vec<BucketJob>> {
-        let (mut left, mut used) = (Vec::new(), Vec::new());
+        let mut left = Vec::new();
+        let mut used = Vec::new();
         for mut job in jobs {
             let name = &job.destination;
             // Another site may have keys that are still on their way.

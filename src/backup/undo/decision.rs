@@ -118,7 +118,8 @@ impl KeyPlan {
     /// Turns the planned changes into skipped ones.
     pub(super) fn give_up(&mut self, why: &str) {
         self.skipped.extend(self.changes.drain(..).map(|change| (why.to_owned(), change)));
-        (self.action, self.operations) = (KeyAction::Nothing, Vec::new());
+        self.action = KeyAction::Nothing;
+        self.operations = Vec::new();
     }
 }
 
@@ -391,7 +392,8 @@ impl UndoRules<'_> {
                 ..now.entry.clone()
             };
             plan.changes.extend(undo.put_back.into_iter().map(of_field));
-            (plan.action, plan.operations) = (KeyAction::PutBack, vec![write_of(&merged, "keep")]);
+            plan.action = KeyAction::PutBack;
+            plan.operations = vec![write_of(&merged, "keep")];
             self.check(&mut plan, &merged);
         } else if plan.skipped.is_empty() && (undo.has_done_field || !self.fields.is_empty()) {
             plan.action = if undo.has_done_field { KeyAction::Done } else { KeyAction::Outside };

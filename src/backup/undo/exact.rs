@@ -65,7 +65,8 @@ impl Undoing<'_> {
 
     /// Plans all keys. Returns their writes too, if they fit into one batch.
     async fn plan_batch(&self) -> anyhow::Result<(UndoReport, Option<Vec<Value>>)> {
-        let (mut batch, mut bytes) = (Some(Vec::new()), 0);
+        let mut batch = Some(Vec::new());
+        let mut bytes = 0;
         let planning = self.plan_all(|operations| {
             bytes += operations.iter().map(|it| it.to_string().len()).sum::<usize>();
             batch.iter_mut().for_each(|batch| batch.append(operations));

@@ -135,7 +135,8 @@ impl UndoOptions {
         let now_ms = cluster.clock.now_ms();
         let history =
             target.choose_histories(Some(&cluster.cluster_id), Some(&self.bucket)).await?.remove(0);
-        let (from_ms, to_ms) = (self.from.ms(now_ms), self.to.and_then(|to| to.ms(now_ms)));
+        let from_ms = self.from.ms(now_ms);
+        let to_ms = self.to.and_then(|to| to.ms(now_ms));
         // The mistake may have ended just now, so `latest` waits for the follower too.
         let timeline = history
             .timeline()
@@ -185,8 +186,9 @@ impl UndoOptions {
         client: &Client,
         moments: &Moments<'_>,
     ) -> anyhow::Result<()> {
-        let (bucket, target, from) =
-            (&self.bucket, &moments.timeline.history.target.name, &moments.from);
+        let bucket = &self.bucket;
+        let target = &moments.timeline.history.target.name;
+        let from = &moments.from;
         let present = client.bucket_view(bucket).await?;
         let restore = format!(
             "starling backup restore {} --bucket {bucket} --at {} --only-missing",
@@ -299,7 +301,8 @@ impl Undoing<'_> {
     }
 
     async fn write_each(&self) -> anyhow::Result<UndoEnd> {
-        let (mut report, mut done) = (self.new_report()?, Vec::new());
+        let mut report = self.new_report()?;
+        let mut done = Vec::new();
         // The writer catches up again before it revives a key.
         self.catch_up().await?;
         for keys in self.window.chunks() {

@@ -44,7 +44,8 @@ fn decide(
 fn plan(states: [Option<&Entry>; 3], fields: &[String], adjust: fn(&mut Limits)) -> KeyPlan {
     let [from, to, now] =
         states.map(|entry| entry.map(|it| KeyState { etag: format!("{it:?}"), entry: it.clone() }));
-    let (clock, bucket) = (NodeClock::local(), &Bucket::new("b").unwrap());
+    let clock = NodeClock::local();
+    let bucket = &Bucket::new("b").unwrap();
     let mut rules = UndoRules {
         bucket,
         fields,
@@ -74,7 +75,8 @@ fn a_key_that_is_gone_after_its_expiry_date_may_have_been_spent() {
 
 #[test]
 fn an_expired_value_counts_only_if_a_later_write_has_kept_it() {
-    let (good, bad) = (expiring(r#"{"a":1}"#, -9), expiring(r#"{"a":2}"#, -9));
+    let good = expiring(r#"{"a":1}"#, -9);
+    let bad = expiring(r#"{"a":2}"#, -9);
     let renewed = value(r#"{"a":2}"#);
     assert_eq!(decide([Some(&good), Some(&bad), None], &[], |_| ()), (KeyAction::Nothing, false));
     assert_eq!(
@@ -86,7 +88,8 @@ fn an_expired_value_counts_only_if_a_later_write_has_kept_it() {
 
 #[test]
 fn a_wrong_clock_deletes_no_key() {
-    let (good, bad) = (expiring("good", -9), value("bad"));
+    let good = expiring("good", -9);
+    let bad = value("bad");
     let states = [Some(&good), Some(&bad), Some(&bad)];
     assert_eq!(decide(states, &[], |_| ()), (KeyAction::Delete, false));
     assert_eq!(decide(states, &[], |it| it.has_wrong_clock = true), SKIPPED);
@@ -94,7 +97,8 @@ fn a_wrong_clock_deletes_no_key() {
 
 #[test]
 fn a_value_that_expires_sooner_is_not_done() {
-    let (good, bad) = (expiring("good", 1_000), value("bad"));
+    let good = expiring("good", 1_000);
+    let bad = value("bad");
     assert_eq!(
         decide([Some(&good), Some(&bad), Some(&expiring("good", 1_001))], &[], |_| ()).0,
         KeyAction::Done
@@ -107,7 +111,8 @@ fn a_value_that_expires_sooner_is_not_done() {
 
 #[test]
 fn a_field_does_not_split_a_transfer_to_a_new_key() {
-    let (new, fields) = (value(r#"{"n":50}"#), ["/n".to_owned()]);
+    let new = value(r#"{"n":50}"#);
+    let fields = ["/n".to_owned()];
     assert_eq!(
         decide([None, Some(&new), Some(&new)], &fields, |_| ()),
         (KeyAction::Outside, false)

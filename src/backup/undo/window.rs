@@ -91,8 +91,8 @@ impl Window {
             ["exact", "documents"].map(|name| moments.end.properties[name] == true);
         let is_wanted = |change: &&Change| change.key.starts_with(prefix);
         let start = timeline.run_up_to(points.end).start;
-        let (mut files, mut may_revive) =
-            (timeline.backwards(start.max(points.start)..points.end), start > points.start);
+        let mut files = timeline.backwards(start.max(points.start)..points.end);
+        let mut may_revive = start > points.start;
         while let Some((_, changes)) = files.try_next().await? {
             for Change { key, state } in changes.iter().filter(is_wanted) {
                 may_revive |= map.put_new(&tagged(TO, key), state)?
@@ -100,8 +100,8 @@ impl Window {
                     && (!has_value(state) || expiry_ms(state).is_some());
             }
         }
-        let (mut files, has_reset) =
-            (timeline.backwards(timeline.run_up_to(points.start)), start > points.start);
+        let mut files = timeline.backwards(timeline.run_up_to(points.start));
+        let has_reset = start > points.start;
         while let Some((_, changes)) = files.try_next().await? {
             for Change { key, state } in changes.iter().filter(is_wanted) {
                 // A reset has no deletions: a key that its copy lacks is gone.
@@ -228,7 +228,8 @@ impl Window {
         let essence = |state| {
             anyhow::Ok(KeyState::decode(state)?.map(|it| (it.etag, object_in(&it.entry))).unzip())
         };
-        let ((to_etag, to), (etag, later)) = (essence(&to)?, essence(state)?);
+        let (to_etag, to) = essence(&to)?;
+        let (etag, later) = essence(state)?;
         if etag.is_none() || etag != to_etag {
             let mut fields = self.later(key)?.unwrap_or_default();
             fields.add("", to.flatten().as_deref(), later.flatten().as_deref());
@@ -260,14 +261,16 @@ impl Window {
     pub(super) fn chunks(&self) -> impl Iterator<Item = anyhow::Result<Vec<WindowKey>>> {
         let mut entries = self.map.entries(TO).fuse();
         let mut next = move || {
-            let (mut keys, mut bytes) = (Vec::new(), 0);
+            let mut keys = Vec::new();
+            let mut bytes = 0;
             while keys.len() < KEYS_AT_ONCE && bytes < BYTES_AT_ONCE {
                 let Some((key, to)) = entries.next().transpose()? else { break };
                 let from = self.map.get(&tagged(FROM, &key))?.unwrap_or_default();
                 if from != to && (has_value(&from) || has_value(&to)) {
                     bytes += from.len() + to.len();
                     let [from, to] = [from, to].map(|state| KeyState::decode(&state));
-                    let (later, has_later_reset) = (self.later(&key)?, self.has_later_reset.get());
+                    let later = self.later(&key)?;
+                    let has_later_reset = self.has_later_reset.get();
                     let has_vanished = self.has_vanished(&key)?;
                     keys.push(WindowKey {
                         key: Key::new(key)?,

@@ -118,7 +118,9 @@ impl UndoWriter<'_> {
     ) -> anyhow::Result<()> {
         let mut groups: Vec<(usize, Vec<&WindowKey>)> = vec![(1, keys.iter().collect())];
         while let Some((attempt, keys)) = groups.pop() {
-            let (mut plans, mut postponed, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut plans = Vec::new();
+            let mut postponed = Vec::new();
+            let mut bytes = 0;
             let planning = self.plan(Some(window), &keys, |key, mut plan| {
                 if attempt == ATTEMPTS && !plan.operations.is_empty() {
                     plan.give_up("it keeps changing; run the command again, or pause its clients");
@@ -226,7 +228,8 @@ impl UndoWriter<'_> {
 
     /// Takes the next write out of each of the first plans.
     fn next_batch(&self, plans: &mut [(&WindowKey, KeyPlan)]) -> Vec<Value> {
-        let (mut operations, mut bytes) = (Vec::new(), 0);
+        let mut operations = Vec::new();
+        let mut bytes = 0;
         for (_, plan) in plans {
             bytes += plan.operations[0].to_string().len();
             if bytes > BATCH_BYTES && !operations.is_empty() {
@@ -243,7 +246,8 @@ impl UndoWriter<'_> {
         &self,
         operations: Vec<Value>,
     ) -> anyhow::Result<AtomicEnd> {
-        let (body, id) = (json!({"atomic": true, "operations": operations}), self.next_id());
+        let body = json!({"atomic": true, "operations": operations});
+        let id = self.next_id();
         let request = || self.client.request("POST", "/v1/batch?timeout=30s").repeatable();
         let response =
             self.client.send_again(|| request().header("idempotency-key", &id).json(&body)).await?;

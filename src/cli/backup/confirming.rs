@@ -11,7 +11,8 @@ pub(super) fn confirming(
     from: &str,
     to: &str,
 ) -> String {
-    let (mut words, mut rest) = (Vec::new(), Vec::new());
+    let mut words = Vec::new();
+    let mut rest = Vec::new();
     while let Some(word) = typed.next() {
         match word.as_bytes() {
             b"--from" | b"--to" => drop(typed.next()),

@@ -98,10 +98,12 @@ impl Printer {
         let entry = state.map(|it| Rc::unwrap_or_clone(it).entry);
         let is_first = !std::mem::replace(&mut self.has_printed, true);
         if let Some(list) = &mut self.json {
-            let (from, until) = (dates::rfc3339(from_ms), dates::rfc3339(until_ms));
+            let from = dates::rfc3339(from_ms);
+            let until = dates::rfc3339(until_ms);
             return list.push(&StateView { from, until, entry: entry.map(readable).transpose()? });
         }
-        let (from, until) = (shown_time(from_ms), shown_time(until_ms));
+        let from = shown_time(from_ms);
+        let until = shown_time(until_ms);
         if is_first {
             output::write_line(&format!("{:1$}  {2:1$}  VALUE", "FROM", from.len(), "UNTIL"))?;
         }

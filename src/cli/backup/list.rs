@@ -110,7 +110,8 @@ fn render_histories(all: &[HistorySummary<'_>]) -> String {
     );
     let mut remarks = String::new();
     for summary in all {
-        let (bucket, cluster) = (&summary.history.bucket, summary.history.short_cluster());
+        let bucket = &summary.history.bucket;
+        let cluster = summary.history.short_cluster();
         let [earliest, latest] = [summary.earliest_ms(), summary.latest_ms()]
             .map(|ms| ms.map_or("-".into(), shown_time));
         for TimeSpan { from_ms, until_ms } in summary.gaps() {

@@ -36,7 +36,8 @@ pub(super) fn render(old: &Report, new: &Report) -> String {
         ("new / old", Align::Right),
     ]);
     for (name, figure) in FIGURES {
-        let (old, new) = (figure(old), figure(new));
+        let old = figure(old);
+        let new = figure(new);
         let ratio = if old > 0.0 { format!("{:.3}", new / old) } else { "-".into() };
         table.push([name.into(), rounded(old).into(), rounded(new).into(), ratio.into()]);
     }
@@ -76,7 +77,8 @@ fn differences(old: &Report, new: &Report) -> String {
         report.settings.get(name).cloned().unwrap_or_else(|| "the default".into())
     };
     for name in names {
-        let (old, new) = (of(old, name), of(new, name));
+        let old = of(old, name);
+        let new = of(new, name);
         if old != new {
             writeln!(text, "not the same: {name} was {old}, is {new}")
                 .expect("writing to a String can't fail");

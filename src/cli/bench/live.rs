@@ -49,7 +49,8 @@ impl Live {
 
 fn describe(point: &Point, is_warm_up: bool) -> String {
     let Point { per_second, failed_per_second, latency, .. } = point;
-    let (p50, p99) = (latency.p50_us / 1_000.0, latency.p99_us / 1_000.0);
+    let p50 = latency.p50_us / 1_000.0;
+    let p99 = latency.p99_us / 1_000.0;
     let mut text = format!("{per_second:.0}/s  p50 {p50:.2} ms  p99 {p99:.2} ms");
     if *failed_per_second > 0.0 {
         text += &format!("  {failed_per_second:.0}/s failed");

@@ -22,7 +22,8 @@ pub(super) async fn check(args: &BenchArgs, plan: &Plan, begun: Instant) -> anyh
     if plan.keys.stored().all().iter().next().is_none() {
         return Ok(());
     }
-    let (client, bucket) = (args.client_of_all()?, &plan.target.bucket);
+    let client = args.client_of_all()?;
+    let bucket = &plan.target.bucket;
     let unchecked = "can't check whether the stored keys are still there";
     let view: BucketView<String> =
         client.get(&format!("/v1/buckets/{bucket}")).await.context(unchecked)?;

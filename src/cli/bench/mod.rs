@@ -166,7 +166,8 @@ fn kinds(measured: &Measured) -> String {
 }
 
 fn compare(old: &Path, new: &Path) -> anyhow::Result<Outcome> {
-    let (old, new) = (compare::read(old)?, compare::read(new)?);
+    let old = compare::read(old)?;
+    let new = compare::read(new)?;
     output::write(compare::render(&old, &new).as_bytes())?;
     Ok(Outcome::Done)
 }
@@ -194,7 +195,8 @@ impl Files {
         }
         if let Some(path) = &self.chart {
             let subtitle = &format!("{} · {}", report.software, report.begun);
-            let (points, text) = (&report.seconds, &summary::render(report));
+            let points = &report.seconds;
+            let text = &summary::render(report);
             let page = chart::Page { title: "starling bench", subtitle, points, text };
             output::write_file(path, chart::render(&page)?.as_bytes())?;
         }

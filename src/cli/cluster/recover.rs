@@ -85,7 +85,8 @@ fn with_data(cluster: &ClusterView, survivors: &BTreeSet<NodeId>) -> BTreeSet<No
 }
 
 fn loss(n: u8, ring: &RingView, survivors: &BTreeSet<NodeId>) -> String {
-    let (mut none, mut few) = (0, 0);
+    let mut none = 0;
+    let mut few = 0;
     for partition in &ring.partitions {
         let kept = partition.replicas.iter().filter(|replica| survivors.contains(*replica)).count();
         match kept {

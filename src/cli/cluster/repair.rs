@@ -97,7 +97,8 @@ async fn choose(chosen: &ChosenCopy, args: &RepairArgs) -> anyhow::Result<Outcom
 
 /// Waits while nodes receive missing data. Returns the nodes that are down, which are not waited for.
 async fn wait_for_data(args: &NodeArgs) -> anyhow::Result<Vec<String>> {
-    let (client, begun) = (args.client()?, Instant::now());
+    let client = args.client()?;
+    let begun = Instant::now();
     let mut has_said = false;
     loop {
         let cluster: ClusterView = client.get_patiently("/v1/cluster").await?;
@@ -272,7 +273,8 @@ mod tests {
         let of = |nodes: &[serde_json::Value]| Lacks::of(&cluster(nodes, &json!(null)));
         let b = || vec!["b".to_owned()];
         let node = |role, state| json!({"id": "b", "role": role, "state": state});
-        let (up, gone) = (json!({"id": "a"}), node("member", "down"));
+        let up = json!({"id": "a"});
+        let gone = node("member", "down");
         let down = Lacks { down: b(), ..Lacks::default() };
         assert_eq!(of(&[up.clone(), gone.clone()]), down);
         assert_eq!(of(&[up.clone(), node("joining", "down")]), down);

@@ -26,7 +26,8 @@ pub(crate) struct SetClusterArgs {
 }
 
 pub(crate) async fn run(args: SetClusterArgs) -> anyhow::Result<Outcome> {
-    let (client, declared_only) = (args.node.client()?, args.declared_only);
+    let client = args.node.client()?;
+    let declared_only = args.declared_only;
     if declared_only == Some(true) && !args.consent.yes {
         ask_about_undeclared(&client).await?;
     }

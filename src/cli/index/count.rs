@@ -37,15 +37,17 @@ impl TermCount {
         // Each listed key counts towards the bucket's rate limit. Leave most of that to its users.
         let rate = view.limits.0.get(&Limit::RequestsPerSecond.to_string());
         let mut left = rate.map_or(MAX_TERMS, |rate| (rate / 10).clamp(1, MAX_TERMS)) as usize;
-        let (mut count, mut pages) =
-            (Self::default(), Pages::of_index(client.clone(), bucket, name));
+        let mut count = Self::default();
+        let mut pages = Pages::of_index(client.clone(), bucket, name);
         let counting = async {
             let mut limit = FIRST_KEYS;
             while left > 0
                 && let Ok(Some(page)) = pages.next(limit.min(left)).await
             {
-                (left, limit) = (left.saturating_sub(page.keys.len()), MAX_KEYS);
-                (count.is_complete, count.hint) = (page.next.is_none(), page.hint);
+                left = left.saturating_sub(page.keys.len());
+                limit = MAX_KEYS;
+                count.is_complete = page.next.is_none();
+                count.hint = page.hint;
                 count.keys.extend(page.keys.into_iter().map(|key| key.key.or(key.key64)));
             }
         };

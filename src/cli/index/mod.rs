@@ -83,7 +83,8 @@ pub(super) async fn run(command: IndexCommand) -> anyhow::Result<Outcome> {
 
 async fn create(CreateArgs { index, fields, unique, prefix }: CreateArgs) -> anyhow::Result<()> {
     let NamedIndexArgs { of, name, .. } = &index;
-    let (client, bucket) = (of.node.client()?, &of.bucket);
+    let client = of.node.client()?;
+    let bucket = &of.bucket;
     // Unlike the later requests, this one fails at once if the address is wrong.
     let before: BucketView<String> = client.get(&of.path()).await?;
     let old = before.indexes.get(name);
@@ -130,7 +131,8 @@ fn patch_of(index: &IndexView) -> Value {
 
 async fn drop_index(index: &NamedIndexArgs) -> anyhow::Result<()> {
     let NamedIndexArgs { of, name, .. } = index;
-    let (client, bucket) = (of.node.client()?, &of.bucket);
+    let client = of.node.client()?;
+    let bucket = &of.bucket;
     let before: BucketView<String> = client.get(&of.path()).await?;
     if before.indexes.is_empty() {
         bail!("bucket {bucket} has no index {name}, and no other index");
@@ -194,7 +196,8 @@ impl NamedIndexArgs {
 
     /// Changes the index's declaration, or drops it with `null`. Returns the bucket's properties.
     async fn patch(&self, client: &Client, declaration: Value) -> anyhow::Result<Value> {
-        let (path, patch) = (self.of.path(), json!({"indexes": {self.name.as_str(): declaration}}));
+        let path = self.of.path();
+        let patch = json!({"indexes": {self.name.as_str(): declaration}});
         let response =
             client.send_patiently(|| client.request("PATCH", &path).json(&patch)).await?;
         json_of(&response)

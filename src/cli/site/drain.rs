@@ -40,7 +40,8 @@ impl Lag {
     }
 
     fn warning(&self) -> String {
-        let ((from, to), bucket) = (self.ends(), &self.direction.bucket);
+        let (from, to) = self.ends();
+        let bucket = &self.direction.bucket;
         match self.behind_seconds {
             None => format!("any write to {bucket} at {from} may never reach {to}"),
             behind => format!(
@@ -58,7 +59,8 @@ pub(crate) async fn drain(
     (sites, only): (&SiteNames, Option<&Bucket>),
     waits: bool,
 ) -> anyhow::Result<()> {
-    let (begun, mut stuck_since) = (Instant::now(), BTreeMap::new());
+    let begun = Instant::now();
+    let mut stuck_since = BTreeMap::new();
     // Fail at once if no node responds.
     client.get_patiently::<SitesView>(SITES_PATH).await?;
     let check = async || {
@@ -73,7 +75,8 @@ pub(crate) async fn drain(
             stuck_since.get(&lag.direction).is_none_or(|at| at.elapsed() < GIVE_UP_AFTER)
         };
         if let Some(lag) = lags.iter().find(has_hope).filter(|_| waits) {
-            let ((from, to), bucket) = (lag.ends(), &lag.direction.bucket);
+            let (from, to) = lag.ends();
+            let bucket = &lag.direction.bucket;
             bail!(NotYet(format!(
                 "the last writes to {bucket} at {from} have not reached {to}; --no-wait skips this"
             )));

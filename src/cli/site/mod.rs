@@ -137,7 +137,8 @@ async fn copy(SiteArgs { name, node }: &SiteArgs) -> anyhow::Result<()> {
 }
 
 async fn remove(args: &RemoveSiteArgs) -> anyhow::Result<()> {
-    let (client, name) = (args.site.node.client()?, &args.site.name);
+    let client = args.site.node.client()?;
+    let name = &args.site.name;
     if !args.consent.yes {
         let site = fetch_site(&client, name).await?;
         let effect = match list::join(site.buckets.keys()).as_str() {

@@ -90,8 +90,9 @@ fn render(view: &SitesView) -> String {
             table.push([name.as_str(), "-", "-", "-", "-", "-"].map(Cell::from));
         }
         for (bucket, pull) in &site.buckets {
-            let (state, behind, reverse) =
-                (pull.state.to_string(), span(pull.behind_seconds), reverse(pull));
+            let state = pull.state.to_string();
+            let behind = span(pull.behind_seconds);
+            let reverse = reverse(pull);
             let row =
                 [name.as_str(), bucket.as_str(), &state, &behind, pull.node.as_str(), &reverse];
             table.push(row.map(Cell::from));
@@ -99,8 +100,8 @@ fn render(view: &SitesView) -> String {
             notes.extend(troubles.into_iter().flatten().map(|note| note + "\n"));
         }
         if let Some(seconds) = site.clock_ahead_seconds {
-            let (by, way) =
-                (span(Some(seconds.abs())), if seconds > 0.0 { "ahead of" } else { "behind" });
+            let by = span(Some(seconds.abs()));
+            let way = if seconds > 0.0 { "ahead of" } else { "behind" };
             notes +=
                 &format!("the clock of {name} is {by} {way} this site's; correct the wrong one\n");
         }

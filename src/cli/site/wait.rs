@@ -29,7 +29,9 @@ pub(crate) struct SiteWaitArgs {
 }
 
 pub(super) async fn run(args: &SiteWaitArgs) -> anyhow::Result<()> {
-    let (begun, client, name) = (Instant::now(), args.site.node.client()?, &args.site.name);
+    let begun = Instant::now();
+    let client = args.site.node.client()?;
+    let name = &args.site.name;
     // In this order, a loss that is accepted between the two checks has already voided the pulls' notes.
     let has_all = async || {
         refuse_lost_disks(&client).await?;

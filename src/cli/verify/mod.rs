@@ -304,7 +304,8 @@ async fn show(bar: &ProgressBar, progress: &Progress) -> std::convert::Infallibl
 
 fn draw(history: &History, report: &Report) -> anyhow::Result<String> {
     let begun = dates::short_rfc3339(history.run.begun.saturating_mul(1_000));
-    let (points, text) = (timeline::points(history)?, text::render(report));
+    let points = timeline::points(history)?;
+    let text = text::render(report);
     chart::render(&chart::Page {
         title: "starling verify",
         subtitle: &begun,

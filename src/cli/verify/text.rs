@@ -90,7 +90,8 @@ fn describe(operation: &Operation) -> String {
 }
 
 fn describe_page(page: &QueryPage) -> String {
-    let (query, last) = (&page.query, if page.is_last { ", the last," } else { "" });
+    let query = &page.query;
+    let last = if page.is_last { ", the last," } else { "" };
     let mut text = format!("page {}{last} of {}", page.number + 1, query.index);
     text.extend(query.equal.map(|equal| format!(" at {equal}")));
     text.extend(query.start.map(|start| format!(" from {start}")));

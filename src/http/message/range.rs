@@ -41,7 +41,8 @@ impl ByteRange {
             ("", count) => Some(Self::Last(parse_position(count)?)),
             (first, "") => Some(Self::Between(parse_position(first)?, u64::MAX)),
             (first, last) => {
-                let (first, last) = (parse_position(first)?, parse_position(last)?);
+                let first = parse_position(first)?;
+                let last = parse_position(last)?;
                 (first <= last).then_some(Self::Between(first, last))
             }
         }

@@ -154,7 +154,8 @@ async fn exchange(
     if line.has_fragment() {
         request.extensions_mut().insert(CutTarget);
     }
-    let (is_head, version) = (request.method() == Method::HEAD, request.version());
+    let is_head = request.method() == Method::HEAD;
+    let version = request.version();
     // An empty body takes no allocation.
     let mut request =
         request.map(|body| if body.is_end_stream() { Body::empty() } else { Body::new(body) });

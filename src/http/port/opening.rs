@@ -73,7 +73,8 @@ impl Opening {
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            let (opening, credentials) = (Arc::clone(self), port.credentials.clone());
+            let opening = Arc::clone(self);
+            let credentials = port.credentials.clone();
             tokio::spawn(async move {
                 let _held = place;
                 let Some(credentials) = credentials else { return opening.serve(stream).await };
@@ -99,7 +100,8 @@ impl Opening {
     /// short and arrives in one read.
     fn answer(&self, came: &[u8]) -> Answer {
         let mut words = came.split(|byte| matches!(byte, b' ' | b'?'));
-        let (method, path) = (words.next(), words.next());
+        let method = words.next();
+        let path = words.next();
         let signature = Signature {
             request_id: &RequestId::from_random(self.random.u128()),
             epoch: Epoch::default(),

@@ -226,8 +226,10 @@ impl Server {
         };
         app.observer.connection_opened();
         let counted = Counted(Arc::clone(app));
-        let (api, protocol) = (self.api.clone(), self.protocol.clone());
-        let (stopping, alive) = (self.stopping.clone(), self.alive.clone());
+        let api = self.api.clone();
+        let protocol = self.protocol.clone();
+        let stopping = self.stopping.clone();
+        let alive = self.alive.clone();
         let (newcomer, seat) = self.newcomers.enter();
         let held = (place, counted, alive);
         // Spawn a different future for each case, so that a plain connection does not allocate the memory that TLS
@@ -297,7 +299,8 @@ impl Client {
         protocol: hyper::server::conn::http1::Builder,
         mut stopping: watch::Receiver<bool>,
     ) {
-        let (address, patience) = (Some(self.address), api.app.limits.header_timeout);
+        let address = Some(self.address);
+        let patience = api.app.limits.header_timeout;
         let opened = tokio::select! {
             opened = port::open(self.stream, Some(self.newcomer), &self.credentials, patience) => opened,
             _ = stopping.wait_for(|stopping| *stopping) => None,

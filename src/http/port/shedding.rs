@@ -103,7 +103,8 @@ pub fn simple_request(came: &[u8]) -> Option<Simple> {
     router::find_key(path)?;
     let mut body_bytes = None;
     let mut request_id = None;
-    let (mut has_host, mut has_key) = (false, false);
+    let mut has_host = false;
+    let mut has_key = false;
     for header in request.headers.iter() {
         let is = |name: &str| header.name.eq_ignore_ascii_case(name);
         if is("content-length") {

@@ -127,7 +127,8 @@ impl Exchanges {
         meter: Option<TransferMeter>,
     ) {
         let mut state = self.state.lock();
-        (state.pause, state.meter) = (pause, meter);
+        state.pause = pause;
+        state.meter = meter;
         state.announced.push_back(body);
         state.phase = Phase::Answering;
         state.until = Instant::now() + self.limits.body_timeout;
@@ -222,7 +223,8 @@ impl<S: Stream> Wire<S> {
         app: Arc<App>,
         presence: Arc<Presence>,
     ) -> Self {
-        let (io, message) = (TokioIo::new(stream), Outgoing::NONE);
+        let io = TokioIo::new(stream);
+        let message = Outgoing::NONE;
         Self { io, exchanges, app, message, presence, ahead: Vec::new() }
     }
 

@@ -366,8 +366,10 @@ impl Strangers {
     fn note(&self, asked: &RefusedCall<'_>, failure: &Failure, is_served: bool) {
         let Some(left_out) = self.0.admit() else { return };
         let RefusedCall { call, what } = asked;
-        let (request_id, agent) = (&call.request_id, agent(&call.head.headers));
-        let (client, forwarded_for) = (call.client.map(display), call.forwarded_for());
+        let request_id = &call.request_id;
+        let agent = agent(&call.head.headers);
+        let client = call.client.map(display);
+        let forwarded_for = call.forwarded_for();
         let who = call.caller.as_ref().map_or_else(|| "nobody".to_owned(), ToString::to_string);
         let why = failure.detail();
         if is_served {

@@ -203,7 +203,8 @@ impl Judge {
         match found {
             Some(excess) => {
                 self.excesses.rotate_right(1);
-                (self.excesses[0], self.silent) = (excess, 0);
+                self.excesses[0] = excess;
+                self.silent = 0;
             }
             None if self.silent < FORGOTTEN => self.silent += 1,
             None => self.excesses = [0.0; LASTING],
@@ -390,7 +391,8 @@ mod tests {
 
     #[test]
     fn a_short_burst_is_not_overload() {
-        let (mut authorize, admission) = (Judge::default(), Admission::new(MAX));
+        let mut authorize = Judge::default();
+        let admission = Admission::new(MAX);
         take(&admission, Class::Write, MANY, 1_000);
         authorize.look_at(&admission);
         assert_eq!(authorize.lasting_excess(), 0.0);
@@ -398,7 +400,8 @@ mod tests {
 
     #[test]
     fn fast_reads_with_slow_writes_are_not_overload() {
-        let (mut authorize, admission) = (Judge::default(), Admission::new(MAX));
+        let mut authorize = Judge::default();
+        let admission = Admission::new(MAX);
         for _ in 0..LASTING {
             take(&admission, Class::Read, MANY, 1);
             take(&admission, Class::Write, MANY, 5_000);

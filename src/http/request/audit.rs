@@ -27,7 +27,8 @@ pub(crate) fn note(call: &Call<'_>, outcome: &'static str) {
     let who = call.caller.as_ref().map_or_else(|| "nobody known".to_owned(), ToString::to_string);
     let what = format!("{} {}", call.head.method, route.template);
     let subject = call.subject.as_deref().unwrap_or_default();
-    let (client, forwarded_for) = (call.client.map(tracing::field::display), call.forwarded_for());
+    let client = call.client.map(tracing::field::display);
+    let forwarded_for = call.forwarded_for();
     tracing::info!(target: "starling::audit", request_id = %call.request_id, who, client, forwarded_for, what, subject, outcome, "a change was asked for");
 }
 

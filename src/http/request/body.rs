@@ -109,7 +109,8 @@ impl<'a> RequestBody<'a> {
 
     /// Releases the admission permit.
     pub(crate) fn leave_place(&mut self) {
-        (self.permit, self.small_share) = (None, None);
+        self.permit = None;
+        self.small_share = None;
     }
 
     /// Whether the body was large enough to need a memory reservation.

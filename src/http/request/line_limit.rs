@@ -25,7 +25,8 @@ impl LineLimit {
     pub(crate) fn admit(&self) -> Option<u64> {
         let mut count = self.0.lock();
         if count.begun.is_none_or(|begun| begun.elapsed() >= PERIOD) {
-            (count.begun, count.written) = (Some(Instant::now()), 0);
+            count.begun = Some(Instant::now());
+            count.written = 0;
         }
         if count.written == MAX_LINES {
             count.left_out += 1;

@@ -78,7 +78,8 @@ impl PageMeter {
     }
 
     fn note(&self, keys: usize, bytes: u64) {
-        let (bucket, token) = (&self.bucket, token_name(self.caller.as_ref()));
+        let bucket = &self.bucket;
+        let token = token_name(self.caller.as_ref());
         let requests =
             keys.saturating_sub(self.is_first.swap(false, Ordering::Relaxed).into()) as u64;
         self.limiter.charge(
@@ -86,7 +87,8 @@ impl PageMeter {
             bucket,
             RequestCost { requests, bytes: if self.is_head { 0 } else { bytes } },
         );
-        let (kind, token) = (UseKind::List, token.as_deref());
+        let kind = UseKind::List;
+        let token = token.as_deref();
         self.observer.key_used(&KeyUse { kind, bucket, key: None, token, bytes, siblings: None });
     }
 }

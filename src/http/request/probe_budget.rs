@@ -34,7 +34,8 @@ impl ProbeBudget {
     pub(crate) fn take(&self, kind: impl Hash) -> Option<ProbeTurn<'_>> {
         let mut hasher = DefaultHasher::new();
         kind.hash(&mut hasher);
-        let (slot, now) = (hasher.finish() as usize % SLOTS, Instant::now());
+        let slot = hasher.finish() as usize % SLOTS;
+        let now = Instant::now();
         let mut slots = self.0.lock();
         let paid_off = slots[slot].max(now) + EVERY;
         (paid_off <= now + EVERY * BURST).then(|| {

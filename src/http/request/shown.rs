@@ -79,7 +79,8 @@ mod tests {
             |text: &str| shown.token(&HeaderValue::from_bytes(text.as_bytes()).expect("a header"));
         let id = |number: u8| read(&header(number)).expect("a token").id().get();
         assert_eq!([id(1), id(1), id(2), id(1)], [1, 1, 2, 1]);
-        let (one, again) = (read(&header(3)), read(&header(3)));
+        let one = read(&header(3));
+        let again = read(&header(3));
         assert!(Arc::ptr_eq(&one.expect("a token"), &again.expect("a token")), "read twice");
         assert!(read("Bearer x").is_none() && read(&header(3)[1..]).is_none());
         assert_eq!(id(3), 3);

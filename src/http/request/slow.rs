@@ -92,7 +92,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn phases_have_their_longest_call_and_slow_replicas_are_named() {
         let [b, c] = ["b", "c"].map(|id| NodeId::new(id).expect("valid"));
-        let (timeline, ms) = (Arc::new(Timeline::default()), Duration::from_millis);
+        let timeline = Arc::new(Timeline::default());
+        let ms = Duration::from_millis;
         let work = async {
             let commit = Scope::begin_step("commit", None);
             let [quick, also_quick, slow] =

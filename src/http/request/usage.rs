@@ -90,7 +90,8 @@ impl<'a> BegunWrite<'a> {
             Content::Value(value) => Some(value.body.len() as u64),
             Content::Tombstone => None,
         };
-        let (path, is_edit) = (write.mutation.path.clone(), write.kind.is_edit());
+        let path = write.mutation.path.clone();
+        let is_edit = write.kind.is_edit();
         Self { app, call, outcome: "unknown", path, value_bytes, is_edit }
     }
 

@@ -28,7 +28,8 @@ const LISTED_IN_PLACE: usize = 200;
 /// `invalid-parameter`, `not-ready`, `overloaded`.
 pub(super) async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     let wants_all = query::only_flag(call.head.uri.query(), "all")?;
-    let (service, mut buckets) = (Arc::clone(&app.service), BTreeMap::new());
+    let service = Arc::clone(&app.service);
+    let mut buckets = BTreeMap::new();
     let is_shown = |bucket: &Bucket| app.isolated(call).is_none_or(|grant| grant.is_for(bucket));
     let is_long = service.has_more_buckets_than(LISTED_IN_PLACE);
     // The number of buckets that only hold keys is not known yet.

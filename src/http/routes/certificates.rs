@@ -46,7 +46,8 @@ pub(super) async fn invite(
     invitation.peers = up.iter().map(|node| node.peer.clone()).collect();
     invitation.nodes = up.iter().filter_map(|node| node.http.clone()).collect();
     invitation.authority = authority;
-    let (id, node) = (invitation.id, invitation.node.clone());
+    let id = invitation.id;
+    let node = invitation.node.clone();
     let expires_ms = app.service.invite(id, node.clone(), key).await?;
     let view = InvitationView {
         id: id.to_string(),

@@ -18,7 +18,8 @@ use starling_types::BackupId;
 /// `invalid-request`, `invalid-parameter`, `no-such-checkpoint`, `not-ready`, `overloaded`.
 pub(super) async fn hold(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
-    let (id, checkpoints) = (id_of(call.rest())?, checkpoints_of(app)?);
+    let id = id_of(call.rest())?;
+    let checkpoints = checkpoints_of(app)?;
     call.subject = Some(format!("backup {id}"));
     match call.head.method {
         Method::PUT => checkpoints.begin_hold(id).await?,
@@ -37,7 +38,8 @@ pub(super) async fn hold(app: &App, call: &mut Call<'_>) -> Result<Answer, Failu
 /// `invalid-request`, `invalid-parameter`, `no-such-checkpoint`, `not-ready`, `internal`.
 pub(super) async fn checkpoint(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
-    let (id, checkpoints) = (id_of(call.rest())?, checkpoints_of(app)?);
+    let id = id_of(call.rest())?;
+    let checkpoints = checkpoints_of(app)?;
     call.subject = Some(format!("backup {id}"));
     match call.head.method {
         Method::PUT => checkpoints.make(id).await?,
@@ -60,7 +62,8 @@ pub(super) async fn file(app: &App, call: &Call<'_>) -> Result<Answer, Failure> 
         Failure::new(Code::InvalidParameter, "offset is a number of bytes, from 0 up")
     })?;
     let (id, file) = call.rest().split_once('/').unwrap_or_default();
-    let (id, checkpoints) = (id_of(id)?, checkpoints_of(app)?);
+    let id = id_of(id)?;
+    let checkpoints = checkpoints_of(app)?;
     let share = app.make_room(PIECE_BYTES as usize).await?;
     let piece = checkpoints.read(id, file, offset).await?;
     let mut answer = answer::with_type(HeaderValue::from_static("application/octet-stream"), piece);

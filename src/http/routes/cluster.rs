@@ -91,7 +91,8 @@ fn no_table() -> Failure {
 
 /// The `n` that a query asks for, and whether it asks for the next ring.
 fn which_ring(query: Option<&str>) -> Result<(Option<u8>, bool), Failure> {
-    let (mut n, mut next) = (None, None);
+    let mut n = None;
+    let mut next = None;
     for pair in query::pairs(query) {
         let (name, value) = pair?;
         match &*name {
@@ -146,7 +147,8 @@ pub(super) async fn tasks(app: &App, call: &Call<'_>) -> Result<Answer, Failure>
 /// keys; with `from`, the errors of a cluster state update.
 pub(super) async fn begin_repair(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let wrong = |detail| Failure::new(Code::InvalidParameter, detail);
-    let (mut accept_loss, mut from) = (None, None);
+    let mut accept_loss = None;
+    let mut from = None;
     for pair in query::pairs(call.head.uri.query()) {
         match pair? {
             (name, value) if name == "accept_loss" => query::keep(&mut accept_loss, &name, value)?,

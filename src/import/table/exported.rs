@@ -46,7 +46,8 @@ fn is_same_key(one: &FoundEntry, other: &FoundEntry) -> bool {
 fn add_sibling(found: &mut FoundEntry, sibling: FoundEntry) {
     let entry = &mut found.entry;
     if entry.versions.is_empty() {
-        let (key, key64) = (entry.key.take(), entry.key64.take());
+        let key = entry.key.take();
+        let key64 = entry.key64.take();
         *entry = Entry { key, key64, versions: vec![std::mem::take(entry)], ..Entry::default() };
     }
     entry.versions.push(Entry { key: None, key64: None, ..sibling.entry });

@@ -91,7 +91,8 @@ impl Header {
                 let keys_at = keys.iter().map(|key| place(row, key)).collect::<Option<Vec<_>>>()?;
                 // Only title rows may precede the header, and they are narrower. If a row above is at least as wide,
                 // this row is data, and one of its cells matched the column's name by chance.
-                let (above, most) = (&first[..at], row.filled());
+                let above = &first[..at];
+                let most = row.filled();
                 let is_title = |row: &Row| row.filled() <= 1 || row.filled() < most;
                 let above = above.iter().all(is_title).then_some(above)?;
                 let above = above.iter().map(|row| row.place).collect();
@@ -133,7 +134,8 @@ impl Header {
 
     /// A note for the user about skipped rows above the header.
     fn note(&self) -> Option<String> {
-        let (first, last) = (self.above.first()?, self.above.last()?);
+        let first = self.above.first()?;
+        let last = self.above.last()?;
         let above = if first == last { first.to_string() } else { format!("{first} to {last}") };
         Some(format!(
             "the table begins with {}: the rows above it are left out ({above})",
@@ -160,7 +162,8 @@ fn without_column(first: &[Row], keys: &[String]) -> WrongUsage {
     };
     let missing = keys.iter().find(|key| !has(key)).or(keys.first());
     let names = widest.map(Row::names).filter(|names| !names.is_empty());
-    let (missing, names) = (missing.map_or("", |key| key), names.unwrap_or_else(|| "none".into()));
+    let missing = missing.map_or("", |key| key);
+    let names = names.unwrap_or_else(|| "none".into());
     WrongUsage(format!("there is no column {missing:?}; there are {names}"))
 }
 

@@ -46,7 +46,8 @@ impl<'a> Amount<'a> {
         let (digits, exponent) =
             self.digits.split_at(self.digits.find(['e', 'E']).unwrap_or(self.digits.len()));
         let (whole, fraction) = digits.split_once(decimal).unwrap_or((digits, ""));
-        let (mut whole, mut fraction) = (ungrouped(whole, group)?, fraction.to_owned());
+        let mut whole = ungrouped(whole, group)?;
+        let mut fraction = fraction.to_owned();
         let all = [&*whole, &fraction].concat();
         if all.is_empty() || !all.bytes().all(|it| it.is_ascii_digit()) {
             return None;

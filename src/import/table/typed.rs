@@ -132,7 +132,8 @@ impl TypedColumns {
 
 impl NumberColumn {
     fn json(&self, cell: &str) -> anyhow::Result<String> {
-        let (amount, shown) = (Amount::of(cell), || short(cell));
+        let amount = Amount::of(cell);
+        let shown = || short(cell);
         let json = match (
             amount.json(DecimalMark::Point),
             amount.json(DecimalMark::Comma),

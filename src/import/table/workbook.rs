@@ -184,7 +184,8 @@ fn date_text(date: ExcelDateTime) -> String {
         let seconds = (days * SECONDS_OF_DAY).round() as i64;
         let sign = if seconds < 0 { "-" } else { "" };
         let seconds = seconds.abs();
-        let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);
+        let hours = seconds / 3_600;
+        let minutes = seconds / 60 % 60;
         return format!("{sign}{hours}:{minutes:02}:{:02}", seconds % 60);
     }
     if days < 0.0 {

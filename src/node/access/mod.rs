@@ -195,7 +195,8 @@ impl OwnToken {
             token = file.renew().await.map_err(|error| error.to_string())?;
             tracing::warn!(id = %token.id, "this node has a new admin-token");
         }
-        let (node, now_ms) = (&runtime.settings.id, runtime.agreed_ms());
+        let node = &runtime.settings.id;
+        let now_ms = runtime.agreed_ms();
         let added = self.access.decide(|features| {
             features.change_tokens(|tokens| {
                 tokens.set_admin(node, token, now_ms);

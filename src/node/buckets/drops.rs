@@ -289,7 +289,8 @@ impl BucketDrops {
         *self.heard.lock() =
             (number_of(layout), revisions().map(|(node, _)| node.clone()).collect());
         let has = |bug| self.parts.runtime.instruments.has(bug);
-        let (count, all) = (revisions().count(), answers.len());
+        let count = revisions().count();
+        let all = answers.len();
         if count < all && !(has(PlantedBug::MajorityDrops) && 2 * count > all) {
             if has(PlantedBug::DropReopened) && answers.iter().any(|(_, it)| it.is_none()) {
                 drop(self.register.propose(|state| Ok(abandoned(state))).await);
@@ -395,8 +396,8 @@ impl Recurring for Emptying {
     const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
-        let (current, confirmed) =
-            (&self.drops.parts.layout, self.drops.confirmation.borrow().clone());
+        let current = &self.drops.parts.layout;
+        let confirmed = self.drops.confirmation.borrow().clone();
         let is_outdated =
             |_: &_| confirmed.as_ref().is_none_or(|it| current.with_ring_of(&it.at).is_err());
         current.present.wait_for(is_outdated).await;

@@ -136,7 +136,8 @@ impl Buckets {
             key_prefix: list.selection.prefix.clone(),
         };
         let subject = postcard::to_vec(&(0_u8, bucket, &range)).expect("plain data always encodes");
-        let (key, now_ms) = (self.layout.token_key_of(layout), self.runtime.agreed_ms());
+        let key = self.layout.token_key_of(layout);
+        let now_ms = self.runtime.agreed_ms();
         if let Some(cursor) = &list.cursor
             && let Some(last) =
                 Cursor::open_for(cursor, &subject, (key, state.cluster), now_ms)?.bound
@@ -195,7 +196,8 @@ impl Buckets {
     }
 
     pub(super) async fn cluster_builds(&self) -> Result<ClusterBuilds, OperationError> {
-        let (layout, deadline) = (self.layout.serving()?, Instant::now() + ASK_TIMEOUT);
+        let layout = self.layout.serving()?;
+        let deadline = Instant::now() + ASK_TIMEOUT;
         let up = layout.peers.iter().filter(|peer| layout.is_up(peer));
         let answers = join_all(up.map(|peer| self.builds_of(&layout, peer, deadline))).await;
         let lacks_a_node = answers.contains(&None);

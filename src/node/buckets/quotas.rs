@@ -82,7 +82,8 @@ impl Quotas {
         if vnodes.iter().any(|vnode| replica.vnodes.is_incomplete(*vnode)) {
             return Err(Refusal::Incomplete);
         }
-        let (vnodes, mut sizes) = (vnodes.iter().copied().collect(), Vec::new());
+        let vnodes = vnodes.iter().copied().collect();
+        let mut sizes = Vec::new();
         for some in buckets.chunks(AT_ONCE) {
             sizes.extend(replica.sizes.sums(some, &vnodes, runtime.shared_ms()));
             yield_now().await;
@@ -106,8 +107,8 @@ impl Quotas {
     /// The sizes of buckets with quotas. Omits a bucket if its size in any partition is unknown.
     async fn sum_all(&self, layout: &Arc<Layout>, buckets: &BTreeSet<Bucket>) -> BucketSizes {
         let state = &layout.state;
-        let (mut tables, mut groups) =
-            (BTreeMap::<ReplicationFactor, Vec<Bucket>>::new(), Vec::new());
+        let mut tables = BTreeMap::<ReplicationFactor, Vec<Bucket>>::new();
+        let mut groups = Vec::new();
         for bucket in buckets {
             match state.features.exact(bucket) {
                 Some(_) => groups.push(async {
@@ -166,8 +167,8 @@ impl Quotas {
         buckets: &[Bucket],
         vnodes: &[VnodeId],
     ) -> Vec<Option<u64>> {
-        let (request, deadline) =
-            (Request::Sizes(buckets.to_vec(), vnodes.to_vec()), Instant::now() + ASK_TIMEOUT);
+        let request = Request::Sizes(buckets.to_vec(), vnodes.to_vec());
+        let deadline = Instant::now() + ASK_TIMEOUT;
         if let Some(peer) = layout.peer(id)
             && let Ok(Answer::Sizes(sizes)) =
                 self.parts.peers.call_in_ring(layout, peer, &request, deadline).await
@@ -192,7 +193,8 @@ struct QuotaUpkeep {
 
 impl QuotaUpkeep {
     fn new(quotas: &Arc<Quotas>) -> Self {
-        let (quotas, now) = (Arc::clone(quotas), Instant::now());
+        let quotas = Arc::clone(quotas);
+        let now = Instant::now();
         Self { quotas, seen: None, pending: BTreeSet::new(), pending_at: now, all_at: now }
     }
 
@@ -237,7 +239,8 @@ impl Recurring for QuotaUpkeep {
     const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
-        let (seen, next) = (self.seen.as_ref().map(|seen| seen.stamp), self.next());
+        let seen = self.seen.as_ref().map(|seen| seen.stamp);
+        let next = self.next();
         tokio::select! {
             biased;
             () = self.quotas.parts.layout.present.wait_for(|present| *present != seen) => {}

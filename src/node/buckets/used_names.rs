@@ -73,7 +73,8 @@ impl UsedNameRounds {
     }
 
     async fn go_on(&mut self, layout: &Arc<Layout>) -> anyhow::Result<()> {
-        let (state, unlisted) = (&layout.state, self.unlisted(layout));
+        let state = &layout.state;
+        let unlisted = self.unlisted(layout);
         if !unlisted.is_empty() {
             let noted = self.register.edit(|features| {
                 unlisted.iter().for_each(|bucket| features.note_use(bucket, true));
@@ -136,7 +137,8 @@ impl UsedNameRounds {
         layout: &Arc<Layout>,
         peer: &Peer,
     ) -> anyhow::Result<BTreeSet<Bucket>> {
-        let (mut found, mut next) = (BTreeSet::new(), Some(Bytes::new()));
+        let mut found = BTreeSet::new();
+        let mut next = Some(Bytes::new());
         while let Some(from) = next.take().filter(|_| found.len() <= MOST_USED_NAMES) {
             let Answer::UsedNames(names, rest) =
                 self.ask(layout, peer, Request::UsedNames(from)).await?

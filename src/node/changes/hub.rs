@@ -86,9 +86,11 @@ pub(super) struct Hub {
 
 impl Hub {
     pub(super) fn start(changes: &Arc<Changes>, bucket: Bucket) -> Arc<Self> {
-        let (waiting, news) = (Watched::new(Vec::new()), Watched::new(0));
+        let waiting = Watched::new(Vec::new());
+        let news = Watched::new(0);
         let hub = Arc::new(Self { bucket, waiting, news, earlier: Mutex::default() });
-        let (running, all) = (Arc::clone(&hub), Arc::clone(changes));
+        let running = Arc::clone(&hub);
+        let all = Arc::clone(changes);
         changes.runtime.tasks.spawn_untracked(async move {
             tokio::select! {
                 biased;
@@ -139,7 +141,8 @@ impl Hub {
             cohorts.sort_by_key(Vec::len);
             let readers = cohorts.last().map_or(0, Vec::len);
             let serve = |cohort| {
-                let (hub, all) = (Arc::clone(self), Arc::clone(changes));
+                let hub = Arc::clone(self);
+                let all = Arc::clone(changes);
                 changes.runtime.tasks.spawn(async move { hub.serve(&all, cohort).await })
             };
             let mut rounds: Vec<_> = cohorts.into_iter().map(serve).collect();
@@ -169,7 +172,8 @@ impl Hub {
         for reader in all {
             let is_near = |cohort: &&mut Vec<Waiting>| {
                 disks.iter().all(|disk| {
-                    let (one, other) = (cohort[0].0.stamps.of(*disk), reader.0.stamps.of(*disk));
+                    let one = cohort[0].0.stamps.of(*disk);
+                    let other = reader.0.stamps.of(*disk);
                     one.start == other.start && one.count.abs_diff(other.count) <= NEAR
                 })
             };

@@ -148,7 +148,8 @@ impl KeyWait {
         shown: EtagSet,
         patience: &Patience,
     ) -> (DiskId, u128) {
-        let (peer, deadline) = (set.peer(replica), patience.until + ANSWER_MARGIN);
+        let peer = set.peer(replica);
+        let deadline = patience.until + ANSWER_MARGIN;
         let disk = DiskId::from(peer.incarnation);
         let versions = self.reported.get(&disk).copied().unwrap_or(shown.0);
         loop {

@@ -40,7 +40,8 @@ pub(crate) struct KnownHolders {
 
 impl KnownHolders {
     pub(crate) fn of(&mut self, layout: &Layout, bucket: &Bucket) -> Arc<[Holders]> {
-        let (state, ring) = (&layout.state, layout.state.ring_version());
+        let state = &layout.state;
+        let ring = layout.state.ring_version();
         if self.ring.replace(ring) != Some(ring) {
             self.tables.clear();
         }
@@ -82,7 +83,8 @@ impl Asking<'_> {
         ask: impl Fn(DiskId) -> ChangesAsk,
     ) -> BTreeMap<DiskId, ListedChanges> {
         let mut calls = self.calls(self.nodes().map(|(disk, peer)| (peer, ask(disk))));
-        let (mut lists, silent_at) = (BTreeMap::new(), Instant::now() + SILENCE);
+        let mut lists = BTreeMap::new();
+        let silent_at = Instant::now() + SILENCE;
         loop {
             let is_enough =
                 || Coverage { partitions: &self.partitions, lists: &lists }.has_majority(|_| true);
@@ -114,7 +116,8 @@ impl Asking<'_> {
             Some((peer, ChangesAsk::Look(self.bucket.clone(), keys.collect())))
         };
         let mut calls = self.calls(self.nodes().filter_map(ask));
-        let (mut answered, silent_at) = (BTreeSet::new(), Instant::now() + SILENCE);
+        let mut answered = BTreeSet::new();
+        let silent_at = Instant::now() + SILENCE;
         loop {
             let has_majority = |RoundKey { holders, .. }: &RoundKey| {
                 let present = holders.places[..holders.present].iter();

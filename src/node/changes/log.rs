@@ -107,7 +107,8 @@ impl Asking<'_> {
         with_values: bool,
         request_id: Option<RequestId>,
     ) -> List {
-        let (bucket, start) = (self.bucket.clone(), Bytes::new());
+        let bucket = self.bucket.clone();
+        let start = Bytes::new();
         let selection = Selection { bucket, prefix, start, end: None, order: Order::Ascending };
         let terms = RequestOptions {
             level: Some(Level::Quorum),

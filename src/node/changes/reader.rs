@@ -127,7 +127,8 @@ impl FeedReader {
                 Standpoint::At(FeedPosition::open(text, &follow.bucket, &follow.prefix)?)
             }
         };
-        let (hub, changes) = (changes.hub(&follow.bucket), Arc::clone(changes));
+        let hub = changes.hub(&follow.bucket);
+        let changes = Arc::clone(changes);
         Ok(Self {
             changes,
             hub,
@@ -180,8 +181,8 @@ impl FeedReader {
                 return Ok(Stride { resume: self.resume, ..Stride::empty(position.clone()) });
             }
             let stride = self.step().await?;
-            (self.standpoint, self.resume) =
-                (Standpoint::At(stride.position.clone()), stride.resume);
+            self.standpoint = Standpoint::At(stride.position.clone());
+            self.resume = stride.resume;
             if stride.is_due || stride.has_keys() || patience.is_over() {
                 self.is_stream = true;
                 return Ok(stride);
@@ -226,7 +227,8 @@ impl FeedReader {
         layout: &Layout,
         deadline: Instant,
     ) -> Result<Option<Stride>, FollowError> {
-        let (hub, changes) = (Arc::clone(&self.hub), Arc::clone(&self.changes));
+        let hub = Arc::clone(&self.hub);
+        let changes = Arc::clone(&self.changes);
         let asking = hub.asking(&changes, layout, deadline);
         if let Standpoint::At(position) = &mut self.standpoint
             && !asking.confirm(&mut position.witnesses).await
@@ -244,7 +246,8 @@ impl FeedReader {
         &mut self,
         asking: &Asking<'_>,
     ) -> Result<Option<Stride>, FollowError> {
-        let (layout, deadline) = (asking.layout, asking.terms.deadline);
+        let layout = asking.layout;
+        let deadline = asking.terms.deadline;
         let origin = match self.audience == Audience::KeyWait && asking.is_exact() {
             true => FeedOrigin::of(&layout.state, &self.follow.bucket),
             false => origin_of(layout, &self.follow.bucket)?,
@@ -253,7 +256,8 @@ impl FeedReader {
             Standpoint::At(position) if position.origin == origin => (position.clone(), false),
             other => {
                 let stamps = asking.present_stamps().await?;
-                let (phase, witnesses) = (FeedPhase::CaughtUp, Witnesses::new());
+                let phase = FeedPhase::CaughtUp;
+                let witnesses = Witnesses::new();
                 let position = FeedPosition { origin, stamps, phase, witnesses };
                 if matches!(other, Standpoint::Now) {
                     return Ok(Some(Stride::empty(position)));
@@ -314,7 +318,8 @@ impl FeedReader {
         if let Some(key) = page.unread.as_ref().filter(|_| page.keys.is_empty() && !page.has_more) {
             finished.reads[key].clone()?;
         }
-        let (mut changes, mut digests) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut digests = Vec::new();
         for key in &page.keys {
             match wanted {
                 Wanted::Values => changes.push(finished.reads[key].clone()?),

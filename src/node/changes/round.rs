@@ -76,7 +76,8 @@ impl Asking<'_> {
         // Fetch many change list entries even for a small page, because most may be filtered out.
         let most =
             plan.most_keys.max(self.changes.runtime.instruments.list_steps().least_records) as u32;
-        let (bucket, prefix) = (self.bucket, plan.common_prefix());
+        let bucket = self.bucket;
+        let prefix = plan.common_prefix();
         let list = |disk| {
             if self.has(PlantedBug::NewNodeReadFromNow) && !plan.after.0.contains_key(&disk) {
                 return ChangesAsk::Begin(bucket.clone());
@@ -96,7 +97,8 @@ impl Asking<'_> {
         self.look(&mut keys, |disk| lists.contains_key(&disk)).await;
         self.spoil(&mut keys);
         round.keys = keys;
-        let (mut reads, mut records) = (BTreeMap::new(), Vec::new());
+        let mut reads = BTreeMap::new();
+        let mut records = Vec::new();
         let chosen = to_read(&round, plan);
         self.changes.runtime.metrics.changed_keys_read(chosen.len() as u64);
         for (key, read) in self.read(&mut round.keys, chosen).await {
@@ -128,7 +130,8 @@ impl Asking<'_> {
             .map(|(key, it)| (self.path(key), only(PlantedBug::ListersRecordTold, it)));
         let first: Vec<_> = first.collect();
         let found = coordinator.read_changed(self.layout, &self.terms, &first).await;
-        let (mut reads, mut second) = (BTreeMap::new(), Vec::new());
+        let mut reads = BTreeMap::new();
+        let mut second = Vec::new();
         for ((key, listers), read) in listers.into_iter().zip(found) {
             let round_key = keys.get_mut(&key).expect("it was listed");
             let lacked = note_read(round_key, &read, only(PlantedBug::ListerNotRead, &listers))
@@ -156,7 +159,9 @@ impl Asking<'_> {
 /// change. The first such key in each node's change list is exempt from the size limits, so that readers advance in
 /// every list.
 fn to_read(round: &FeedRound, plan: &RoundPlan) -> BTreeMap<Key, Places> {
-    let (mut chosen, mut served, mut bytes) = (BTreeMap::<Key, Places>::new(), BTreeSet::new(), 0);
+    let mut chosen = BTreeMap::<Key, Places>::new();
+    let mut served = BTreeSet::new();
+    let mut bytes = 0;
     for (disk, entry) in round.entries(&plan.after) {
         let Some(key) = round.keys.get(&entry.key) else { continue };
         let Some(place) = key.place_of(disk, entry) else { continue };
@@ -186,10 +191,12 @@ fn note_read(
 ) -> Places {
     let mut lacked = Places::default();
     let Ok(ChangedRecord { record, time_ms, .. }) = read else {
-        (key.read, key.is_obstructed) = (KeyRead::Failed, read.as_ref().is_err_and(is_obstruction));
+        key.read = KeyRead::Failed;
+        key.is_obstructed = read.as_ref().is_err_and(is_obstruction);
         return lacked;
     };
-    let (summary, expiries) = (Summary::from(record), Expiries::of(record, *time_ms));
+    let summary = Summary::from(record);
+    let expiries = Expiries::of(record, *time_ms);
     let state = KeyState { digest: summary.digest(), expired_ms: expiries.expired_ms };
     key.read = KeyRead::Shows(state);
     for (place, replica) in key.replicas.iter_mut().enumerate() {
@@ -201,7 +208,8 @@ fn note_read(
         }
         let shows_expired =
             expiries.next_ms.is_some_and(|date_ms| date_ms <= held.state.expired_ms);
-        (replica.is_in_read, replica.has_later_mark) = (has_record, shows_expired);
+        replica.is_in_read = has_record;
+        replica.has_later_mark = shows_expired;
     }
     lacked
 }

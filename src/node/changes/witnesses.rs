@@ -52,7 +52,8 @@ impl Asking<'_> {
         };
         let deadline = self.terms.deadline.min(Instant::now() + ASK_TIMEOUT);
         let ask = |peer: &Arc<Peer>| {
-            let (peer, disk) = (Arc::clone(peer), DiskTag::from(peer.incarnation));
+            let disk = DiskTag::from(peer.incarnation);
+            let peer = Arc::clone(peer);
             let request = Request::Witness(witnesses[&disk]);
             async move {
                 (

@@ -74,7 +74,8 @@ impl Transitions {
         change: &Change,
         only_at: Option<Epoch>,
     ) -> Result<Arc<ClusterState>, ProposeError> {
-        let (admins, now_ms) = (self.admins_of(change).await, self.runtime.agreed_ms());
+        let admins = self.admins_of(change).await;
+        let now_ms = self.runtime.agreed_ms();
         self.register
             .propose(|state| {
                 if only_at.is_some_and(|epoch| epoch != state.epoch) {
@@ -133,7 +134,8 @@ impl Transitions {
         let level = layout.state.features.needed_level();
         let speaks = PeerAddress::new(&joiner.peer).map(|at| self.peers.transport.version(&at));
         if speaks.is_ok_and(|version| version < level.message_version()) {
-            let (node, runs) = (joiner.id.clone(), candidate.software);
+            let node = joiner.id.clone();
+            let runs = candidate.software;
             return Err(Unfit::OldRelease { node, runs, level });
         }
         Ok(())
@@ -141,7 +143,8 @@ impl Transitions {
 
     /// Whether a peer responds now, with the data directory that the layout names.
     pub(super) async fn responds(&self, peer: &Peer) -> bool {
-        let (hello, deadline) = (Request::Hello(self.peers.hello()), Instant::now() + ASK_TIMEOUT);
+        let hello = Request::Hello(self.peers.hello());
+        let deadline = Instant::now() + ASK_TIMEOUT;
         let outgoing =
             Outgoing { to: Some(peer.incarnation), ..Outgoing::control(hello, deadline) };
         match self.peers.call_address(&peer.address(), outgoing).await {

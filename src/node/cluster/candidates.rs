@@ -75,7 +75,8 @@ impl Candidates {
         if layout.peers.len() <= FIRST_VOTERS {
             return;
         }
-        let (peers, deadline) = (&self.transitions.peers, Instant::now() + within);
+        let peers = &self.transitions.peers;
+        let deadline = Instant::now() + within;
         let ask = async |peer: &Arc<Peer>| match peers
             .call_in_ring(layout, peer, &Request::Candidates, deadline)
             .await
@@ -103,7 +104,8 @@ impl Candidates {
     fn pass_on(&self, layout: &Layout, candidate: &Candidate) {
         let is_needed = !layout.is_among_first_voters();
         let Some(first) = layout.first_voters().next().filter(|_| is_needed) else { return };
-        let (peers, address) = (Arc::clone(&self.transitions.peers), first.address());
+        let peers = Arc::clone(&self.transitions.peers);
+        let address = first.address();
         let request = Request::Announce(Box::new((candidate.clone(), layout.stamp)));
         self.transitions.runtime.tasks.spawn_untracked(async move {
             drop(
@@ -143,7 +145,8 @@ impl Candidates {
 
     /// Notes an application. Returns all applicants, once it is time to add them.
     fn note_applicant(&self, layout: &Layout, joiner: &Joiner) -> Option<Vec<Joiner>> {
-        let (mut all, now) = (self.applicants.lock(), Instant::now());
+        let mut all = self.applicants.lock();
+        let now = Instant::now();
         all.retain(|id, it| now - it.last < CANDIDATE_AGE && layout.peer(id).is_none());
         let first = all.get(&joiner.id).map_or(now, |known| known.first);
         all.insert(joiner.id.clone(), Applicant { joiner: joiner.clone(), first, last: now });

@@ -401,7 +401,9 @@ mod tests {
 
     #[test]
     fn the_slowest_receiver_sets_the_remaining_time_and_a_stalled_one_makes_it_unknown() {
-        let (done, quick, slow) = (receiver(100, 0), receiver(50, 10_000), receiver(10, 1_000));
+        let done = receiver(100, 0);
+        let quick = receiver(50, 10_000);
+        let slow = receiver(10, 1_000);
         assert_eq!(seconds_to_go(&[&done, &quick, &slow]), Some(92));
         assert_eq!(seconds_to_go(&[&done, &receiver(10, 0)]), None);
         assert_eq!(seconds_to_go(&[&quick, &receiver(0, 0)]), None);

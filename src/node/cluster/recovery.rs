@@ -360,7 +360,8 @@ impl ForcedRecovery {
 
     /// Waits until all survivors have stored the recovery, and notes that on disk. Returns its state, or a later one.
     async fn confirm_recovery(self: &Arc<Self>) -> Option<ClusterState> {
-        let (mut asked_for, mut confirmed) = (None, BTreeSet::new());
+        let mut asked_for = None;
+        let mut confirmed = BTreeSet::new();
         // A recovery loaded at startup may be outdated.
         let mut has_waited = self.runtime.opened.recovery.is_some();
         while !self.runtime.phase.borrow().is_over() {
@@ -403,7 +404,8 @@ impl ForcedRecovery {
     /// over, and that state is returned. If a later recovery has removed this node, adopts that state, which makes this
     /// node stop serving.
     async fn find_later_state(self: &Arc<Self>, recovery: &Recovery) -> Option<ClusterState> {
-        let (kept, own) = (&recovery.state, &self.runtime.opened.identity);
+        let kept = &recovery.state;
+        let own = &self.runtime.opened.identity;
         let is_other =
             |node: &&ClusterNode| recovery.survivors.contains(&node.id) && node.id != own.node;
         let others = kept.nodes.iter().filter(is_other);

@@ -98,7 +98,8 @@ impl Register {
             Some(acceptor) => acceptor,
             None => self.kept_acceptor(&layout).await?,
         };
-        let (vote, directory) = (acceptor.vote(ask), self.disk.directory());
+        let vote = acceptor.vote(ask);
+        let directory = self.disk.directory();
         let kept = match (&vote, as_delta) {
             (Vote::Outbid(_), _) => Ok(()),
             (Vote::Accepted, Some(delta)) => directory.keep_accepted_delta(&acceptor, delta).await,
@@ -142,7 +143,8 @@ impl Register {
         derive: &(dyn Fn(&ClusterState) -> Result<ClusterState, ChangeError> + Sync),
     ) -> Result<Arc<ClusterState>, ProposeError> {
         let _turn = timeout(TURN_TIMEOUT, self.proposing.lock()).await;
-        let (mut round, mut in_vain) = (1, 0);
+        let mut round = 1;
+        let mut in_vain = 0;
         let mut tried = None;
         while in_vain < ATTEMPTS {
             in_vain += 1;
@@ -188,7 +190,8 @@ impl Register {
         own: &StampedState,
     ) -> Result<StampedState, u64> {
         let voters: BTreeSet<NodeId> = layout.state.voters().map(|node| node.id.clone()).collect();
-        let (proposer, attempt) = (self.runtime.settings.id.clone(), self.runtime.random.u64());
+        let proposer = self.runtime.settings.id.clone();
+        let attempt = self.runtime.random.u64();
         let ballot = Ballot { round, proposer, attempt };
         let state = ClusterState::clone(&own.state);
         let mut proposal = Proposal::new(ballot.clone(), voters.clone(), state);
@@ -276,7 +279,8 @@ impl Register {
             tracing::debug!(%refusal, "a decided state is not on disk yet");
         }
         for address in others {
-            let (peers, decided) = (Arc::clone(&self.peers), decided.clone());
+            let peers = Arc::clone(&self.peers);
+            let decided = decided.clone();
             // A node that misses this learns the state with the next message.
             self.runtime.tasks.spawn_untracked(async move {
                 let deadline = Instant::now() + ASK_TIMEOUT;

@@ -176,7 +176,8 @@ impl Topology {
         // An announcement is remembered for some seconds after its node was added.
         candidates.retain(|id, it| !layout.state.lists(id, it.joiner.incarnation));
         let taking_places: BTreeSet<&NodeId> = request.replace.values().collect();
-        let (mut join, mut named) = (Vec::new(), BTreeMap::new());
+        let mut join = Vec::new();
+        let mut named = BTreeMap::new();
         let unreached = |id: &NodeId| no_candidate(&layout.state, id);
         for asked in &request.join {
             let known = candidates.get(&asked.id);

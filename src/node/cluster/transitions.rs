@@ -163,7 +163,8 @@ impl TransitionRounds {
 impl Transitions {
     pub(crate) fn new(parts: &CoreParts, register: &Arc<Register>, exact: &Arc<Exact>) -> Self {
         let CoreParts { runtime, layout, replica, peers, .. } = parts.clone();
-        let (register, exact) = (Arc::clone(register), Arc::clone(exact));
+        let register = Arc::clone(register);
+        let exact = Arc::clone(exact);
         Self { runtime, layout, replica, peers, register, exact, reported: Mutex::default() }
     }
 
@@ -192,7 +193,8 @@ impl Transitions {
 
     /// Asks the nodes that have work in a transition or its cleanup.
     async fn ask_how_far(&self, layout: &Arc<Layout>, within: Duration) -> Reported {
-        let (state, deadline) = (&layout.state, Instant::now() + within);
+        let state = &layout.state;
+        let deadline = Instant::now() + within;
         if !has_to_wait(state) {
             *self.reported.lock() = None;
             return Reported::new();

@@ -114,7 +114,8 @@ impl Recurring for UpgradeRounds {
 impl Upgrades {
     pub(crate) fn new(parts: &CoreParts, register: &Arc<Register>) -> Self {
         let CoreParts { runtime, layout, disk, peers, .. } = parts.clone();
-        let (register, reported) = (Arc::clone(register), Mutex::default());
+        let register = Arc::clone(register);
+        let reported = Mutex::default();
         Self { runtime, layout, disk, peers, register, reported }
     }
 

@@ -26,7 +26,8 @@ pub(crate) async fn count_keys(
     let tables = ReplicationFactor::all().filter(|n| state.table(*n).is_some());
     let of = |table| state.partitions.iter().map(move |partition| VnodeId { table, partition });
     let mut left: Vec<VnodeId> = tables.flat_map(of).collect();
-    let (mut failed, mut all) = (BTreeSet::new(), BTreeMap::<Bucket, BucketCensus>::new());
+    let mut failed = BTreeSet::new();
+    let mut all = BTreeMap::<Bucket, BucketCensus>::new();
     while !left.is_empty() {
         let shares = share_out(layout, std::mem::take(&mut left), &failed)?;
         let asked = shares.iter().map(|(id, vnodes)| async {

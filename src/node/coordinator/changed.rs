@@ -68,7 +68,8 @@ impl Coordinator {
             prepared?;
             let reading = readings.next().expect("it was prepared");
             let found = reading.take_outcome()?;
-            let (record, time_ms) = (found.finished.merged.record, found.time_ms);
+            let record = found.finished.merged.record;
+            let time_ms = found.time_ms;
             Ok(ChangedRecord { record, time_ms, share: reading.share.take_share() })
         };
         prepared.into_iter().map(outcome).collect()
@@ -85,7 +86,8 @@ impl Coordinator {
             self.runtime.memory.to_parse(layout.memory_to_show(&path, &read.record)).await;
         let policy = self.layout.read_policy(layout, &path.bucket);
         let view = RecordView::of(&read.record, policy, read.time_ms);
-        let (cover, set) = (view.cover(self.runtime.instruments.token_room()), view.set());
+        let cover = view.cover(self.runtime.instruments.token_room());
+        let set = view.set();
         let context = ContextToken::seal(&cover, &path, self.layout.token_key_of(layout));
         match view.shown {
             Shown::Nothing { .. } => KeyChange::Deleted { key: path.key, context },

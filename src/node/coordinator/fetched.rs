@@ -48,7 +48,8 @@ pub(super) trait Fetched: Mergeable + Default + Send {
 
 fn read(path: &KeyPath, vnode: VnodeId, (want, part): (Want, Part), hinted: bool) -> Question {
     let part = if want == Want::Full { part } else { Part::Digest };
-    let (path, table) = (path.clone(), vnode.table);
+    let path = path.clone();
+    let table = vnode.table;
     match hinted {
         true => Request::ReadHints { path, table, part, hinted }.into(),
         false => KeyAsk::Read { path, table, part }.into(),

@@ -33,7 +33,8 @@ struct Recent {
 impl Forwarded {
     /// Remembers operations. True if all arrive for the first time, as far as is remembered.
     pub(crate) fn are_first(&self, operations: impl IntoIterator<Item = OperationId>) -> bool {
-        let (now, mut are_first) = (Instant::now(), true);
+        let now = Instant::now();
+        let mut are_first = true;
         let mut recent = self.recent.lock();
         for operation in operations {
             recent.forget(now);

@@ -94,14 +94,13 @@ impl Coordinator {
     /// Returns the demand of a session. Also advances this node's time to the session's, so that a value which the
     /// session saw as expired does not reappear.
     pub(super) fn demand_of(&self, bucket: &Bucket, freshness: &Freshness) -> Option<Demand> {
-        let (session, has) = (freshness.of_key()?, |bug| self.runtime.instruments.has(bug));
+        let session = freshness.of_key()?;
+        let has = |bug| self.runtime.instruments.has(bug);
         if !has(PlantedBug::SessionTimeIgnored) {
             self.runtime.adopt_time(session.time_ms, "a session");
         }
-        let (age_ms, grace_ms) = (
-            self.runtime.shared_ms().saturating_sub(session.newest_ms),
-            self.layout.grace_ms(bucket),
-        );
+        let age_ms = self.runtime.shared_ms().saturating_sub(session.newest_ms);
+        let grace_ms = self.layout.grace_ms(bucket);
         // An old write may be missing because it has not been pulled from another site yet, rather than because it was
         // purged. So assume a purge only if the pulls have passed the write's time by half the grace period. That
         // margin allows for clock skew.

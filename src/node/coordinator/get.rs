@@ -274,7 +274,8 @@ impl Coordinator {
         found: Found<ReadRecord>,
     ) -> GetOutcome {
         let Found { finished, reached, time_ms, .. } = found;
-        let (path, record) = (&open.get.path, &finished.merged.record);
+        let path = &open.get.path;
+        let record = &finished.merged.record;
         let _parsing = self.runtime.memory.to_parse(layout.memory_to_show(path, record)).await;
         let mut answer = self.show(layout, open, record, time_ms, reached)?;
         answer.share = open.share.take_share().map(Arc::new);
@@ -294,7 +295,8 @@ impl Coordinator {
         let has_rivals = record.versions().len() > 1;
         let view =
             RecordView::of(record, self.layout.read_policy(layout, &get.path.bucket), time_ms);
-        let (record, set) = (&*view.current, view.set());
+        let record = &*view.current;
+        let set = view.set();
         let key = self.layout.token_key_of(layout);
         let epoch = layout.state.epoch;
         let siblings = view.shown.sibling_count();

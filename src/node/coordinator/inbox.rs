@@ -72,7 +72,8 @@ impl<B: Gathered> Inbox<B> {
     }
 
     pub(super) fn add(&self, runtime: &Runtime, mut bundle: B) {
-        let (bytes, &mut CallOptions { at, deadline, .. }) = (bundle.bytes(), bundle.terms());
+        let bytes = bundle.bytes();
+        let &mut CallOptions { at, deadline, .. } = bundle.terms();
         let is_planted = runtime.instruments.has(PlantedBug::DeadlinesBundled);
         let mut all = self.0.bundles.lock();
         for open in all.iter_mut().rev().take(TRIED) {
@@ -86,7 +87,8 @@ impl<B: Gathered> Inbox<B> {
                     true => terms.deadline.max(deadline),
                     false => terms.deadline.min(deadline),
                 };
-                (open.bytes, open.is_shared) = (open.bytes + bytes, true);
+                open.bytes += bytes;
+                open.is_shared = true;
                 return open.bundle.join(bundle);
             }
         }
@@ -95,7 +97,8 @@ impl<B: Gathered> Inbox<B> {
         all.push(OpenBundle { bundle, bytes, is_shared: false, deadline, leeway });
         if all.len() == 1 {
             drop(all);
-            let (waiting, others) = (Arc::clone(&self.0), runtime.instruments.let_others_run());
+            let waiting = Arc::clone(&self.0);
+            let others = runtime.instruments.let_others_run();
             let starting = async move {
                 others.await;
                 waiting.let_other_threads_add().await;

@@ -41,7 +41,8 @@ struct KeyQuorum {
 
 impl KeyQuorum {
     fn new(layout: &Layout, path: KeyPath, level: Level) -> Self {
-        let (set, mut others) = (layout.replica_set(&path), Places::default());
+        let set = layout.replica_set(&path);
+        let mut others = Places::default();
         set.indices()
             .filter(|replica| !set.is_up(*replica))
             .for_each(|replica| others.insert(replica));
@@ -87,13 +88,15 @@ impl Coordinator {
         expected: Vec<(KeyPath, Option<u64>)>,
     ) -> Vec<KeyPath> {
         let mut calls = Calls::new(&self.peers, terms.clone(), expected.len());
-        let (mut keys, mut open) = (Vec::with_capacity(expected.len()), 0);
+        let mut keys = Vec::with_capacity(expected.len());
+        let mut open = 0;
         for (path, digest) in expected {
             let key = KeyQuorum::new(layout, path, Level::Quorum);
             if let Some(digest) = digest.filter(|_| !key.is_decided()) {
                 open += 1;
                 for replica in key.live() {
-                    let (path, table) = (key.path.clone(), key.set.vnode_at(replica).table);
+                    let path = key.path.clone();
+                    let table = key.set.vnode_at(replica).table;
                     let request = KeyAsk::Read { path, table, part: Part::Digest };
                     calls.ask(key.set.peer(replica), (keys.len(), replica, digest), request);
                 }
@@ -152,7 +155,8 @@ impl Coordinator {
             keys.push(key);
         }
         let mut open = keys.iter().filter(|key| !key.is_decided()).count();
-        let (mut is_overtaken, mut cause) = (false, None);
+        let mut is_overtaken = false;
+        let mut cause = None;
         while open > 0
             && let Some(((index, replica), answer)) = calls.next_until(terms.deadline).await
         {

@@ -145,7 +145,8 @@ impl Coordinator {
         if supplied != Places::default() {
             candidates.sort_by_key(|replica| !supplied.has(*replica));
         }
-        let (mended, places) = (set.mended(), set.places());
+        let mended = set.mended();
+        let places = set.places();
         let core = GetPlan { groups: quorums, mended, places, candidates, digests: false, repair };
         Ok(ReadPlan { set, core, supplied, demand: None })
     }
@@ -315,7 +316,8 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         let reading = &mut self.readings[index];
         reading.attempt += 1;
         reading.reports = Reports::new(&reading.set);
-        (reading.is_overtaken, reading.is_damaged) = (false, false);
+        reading.is_overtaken = false;
+        reading.is_damaged = false;
         reading.replaced.clear();
         self.begin(index, self.coordinator.runtime.shared_ms());
         true
@@ -373,7 +375,8 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
             return self.count(index, replica, Ok(ReplicaAnswer::Full(D::default())));
         }
         reading.reports.set(replica, ReplicaOutcome::Timeout);
-        let (set, peer) = (&reading.set, reading.set.peer(replica));
+        let set = &reading.set;
+        let peer = reading.set.peer(replica);
         if self.is_hedge {
             self.race_at = self.race_at.min(Instant::now() + peer.latency.hedge_after());
         }
@@ -538,7 +541,8 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
             return;
         }
         let reading = &mut self.readings[index];
-        let (finished, set) = (reading.core.finish(), &*reading.set);
+        let finished = reading.core.finish();
+        let set = &*reading.set;
         // A replica that a fallback stands in for is repaired once it is back.
         let mut stale =
             finished.stale.iter().filter(|replica| !set.is_stand_in(**replica)).peekable();
@@ -546,21 +550,24 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         if needs_repair && let Some((path, mut record)) = finished.merged.repair(reading.subject) {
             record.record = runtime.memory.clients.count(record.record);
             for &replica in stale {
-                let (attempt, purpose) = (reading.attempt, Purpose::Repair);
+                let attempt = reading.attempt;
+                let purpose = Purpose::Repair;
                 let call = ReadCall { reading: index, attempt, replica, purpose };
                 let merge = Question::merge((set, replica), path.clone(), record.clone());
                 self.calls.ask_replica((set, replica), call, merge.of(reading.request_id()));
             }
         }
         let reached = reading.reports.reached(set, finished.got, reading.required);
-        let (time_ms, replaced) = (reading.begun_ms, std::mem::take(&mut reading.replaced));
+        let time_ms = reading.begun_ms;
+        let replaced = std::mem::take(&mut reading.replaced);
         self.end(index, Ok(Found { finished, reached, time_ms, needs_repair, replaced }));
     }
 
     fn fail(&mut self, index: usize) {
         let reading = &self.readings[index];
         let reached = reading.reports.reached(&reading.set, reading.core.got(), reading.required);
-        let (maybe_applied, context) = (false, None);
+        let maybe_applied = false;
+        let context = None;
         // Calls also end at the deadline, so a failure then is a timeout.
         let error = if reading.lacks_its_demand() {
             OperationError::SessionAhead(reached)

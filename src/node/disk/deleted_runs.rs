@@ -84,7 +84,8 @@ pub(super) struct Written {
 
 impl Written {
     pub(super) fn by(batch: &Batch) -> Self {
-        let (mut keys, mut has_ranges) = (Vec::with_capacity(batch.changes().len()), false);
+        let mut keys = Vec::with_capacity(batch.changes().len());
+        let mut has_ranges = false;
         for change in batch.changes() {
             match change {
                 BatchEntry::Put { space: Space::Records, key, .. }
@@ -227,8 +228,10 @@ mod tests {
         let runs = DeletedRuns::default();
         let key = |i: u32| Bytes::from([&i.to_be_bytes()[..], &[0; 2_000]].concat());
         for i in 0..5_000 {
-            let (lower, upper) = (key(2 * i), key(2 * i + 1));
-            let (first, last) = (lower.clone(), lower.clone());
+            let lower = key(2 * i);
+            let upper = key(2 * i + 1);
+            let first = lower.clone();
+            let last = lower.clone();
             let run = Run { lower, upper, first, last, sum: 1, from_ms: 0 };
             runs.remember(run, runs.moment());
         }

@@ -77,7 +77,8 @@ pub(crate) struct Disk {
 
 impl Disk {
     pub(crate) fn new(runtime: &Arc<Runtime>, store: Arc<dyn Store>) -> Self {
-        let (runtime, condition) = (Arc::clone(runtime), Mutex::new(Condition::Fine));
+        let runtime = Arc::clone(runtime);
+        let condition = Mutex::new(Condition::Fine);
         Self {
             runtime,
             store,
@@ -158,7 +159,8 @@ impl Disk {
         queue: impl FnOnce() -> BoxFuture<'static, Result<(), CommitError>>,
     ) -> BoxFuture<'static, Result<(), CommitError>> {
         self.deleted_runs.begin(&written);
-        let (queued, runs) = (queue(), Arc::clone(&self.deleted_runs));
+        let queued = queue();
+        let runs = Arc::clone(&self.deleted_runs);
         Box::pin(async move {
             let outcome = queued.await;
             // A batch with an unknown outcome could become visible at any time. Leave its keys pending, so that their
@@ -208,7 +210,8 @@ impl Disk {
         if now == before {
             return;
         }
-        let (free, floor) = (self.store.free_bytes().unwrap_or_default(), self.least_free_bytes());
+        let free = self.store.free_bytes().unwrap_or_default();
+        let floor = self.least_free_bytes();
         match now {
             Condition::Fine => tracing::info!(free, floor, "the disk takes writes again"),
             Condition::Full => tracing::error!(

@@ -69,7 +69,8 @@ mod tests {
     use starling_types::NodeId;
 
     async fn start(store: &MemoryStore, release: Release, now_ms: u64) -> Upgraded {
-        let (id, random) = (NodeId::new("a").expect("valid"), Randomness::from_seed(7));
+        let id = NodeId::new("a").expect("valid");
+        let random = Randomness::from_seed(7);
         let directory = Directory::new(store);
         let opened = directory.open(&id, Durability::Sync, &random, (release, now_ms)).await;
         let opened = opened.expect("it is read");

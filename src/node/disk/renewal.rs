@@ -118,8 +118,8 @@ impl Directory<'_> {
     }
 
     async fn vnodes_with_records(self) -> Result<Vec<VnodeId>, ReadError> {
-        let (mut held, mut cursor) =
-            (Vec::new(), self.store.cursor(Space::Records, KeyRange::all()));
+        let mut held = Vec::new();
+        let mut cursor = self.store.cursor(Space::Records, KeyRange::all());
         while let Some((key, _)) = cursor.next_entry().await? {
             let Ok((vnode, _)) = parse_record_key(&key) else { continue };
             held.push(vnode);

@@ -94,20 +94,24 @@ impl DeletedRuns {
         read_page: impl Fn(KeyRange, Order, ScanLimit) -> BoxFuture<'a, Result<Page, ReadError>>,
         skipping: Skipping,
     ) -> Vec<Skipped> {
-        let (checkpoints, run) = (Vec::new(), OpenRun::default());
+        let checkpoints = Vec::new();
+        let run = OpenRun::default();
         let mut sweep = Sweep { runs: self, skipping, sum: 0, checkpoints, skipped: 0, run };
-        let (mut read, mut at_once) = (0, FIRST_READ);
+        let mut read = 0;
+        let mut at_once = FIRST_READ;
         while read < MAX_READ && sweep.skipped < MAX_RUNS {
             if sweep.skip_run() {
                 at_once = FIRST_READ;
                 continue;
             }
-            let (range, order) = (sweep.skipping.range.clone(), sweep.skipping.order);
+            let range = sweep.skipping.range.clone();
+            let order = sweep.skipping.order;
             let limit = ScanLimit { entries: at_once, bytes: READ_BYTES };
             let since = self.moment();
             // The list's next read will report the error.
             let Ok(page) = read_page(range, order, limit).await else { break };
-            (read, at_once) = (read + page.entries.len(), LARGEST_READ.min(4 * at_once));
+            read += page.entries.len();
+            at_once = LARGEST_READ.min(4 * at_once);
             match (sweep.take(page.entries, since), page.next) {
                 (Then::ReadOn, Some(next)) => sweep.leave(order.with(&next)),
                 (Then::Jump, _) => {}
@@ -198,7 +202,8 @@ impl Sweep<'_> {
         if let (Some(begin), Some(since), Some(first_read), Some((last_read, _))) =
             (begin, since, first_read, self.checkpoints.last())
         {
-            let (border, last_read) = (border.clone(), last_read.clone());
+            let border = border.clone();
+            let last_read = last_read.clone();
             let (lower, upper, first, last) = match self.skipping.order {
                 Order::Ascending => (begin, border, first_read, last_read),
                 Order::Descending => (border, begin, last_read, first_read),

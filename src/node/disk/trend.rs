@@ -50,7 +50,8 @@ mod tests {
 
     /// The first and the last second in which a disk with this room runs full, during an hour.
     fn warned(room_at: impl Fn(u64) -> u64) -> Option<(u64, u64)> {
-        let (mut trend, begun) = (Trend::default(), Instant::now());
+        let mut trend = Trend::default();
+        let begun = Instant::now();
         let runs_full = |second: &u64| {
             let now = begun + Duration::from_secs(*second);
             trend.note(room_at(*second), now);

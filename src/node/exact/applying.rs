@@ -66,7 +66,8 @@ impl ApplyRound {
         // Load uncached key rows together. Receipts are left out: they may be large, and seldom exist.
         let keys = all.filter(|name| matches!(name, RowName::Key(_))).collect();
         let mut bytes = self.load(&mut machine, keys).await?;
-        let (mut syncing, mut unacknowledged) = (Syncing::Later, Vec::new());
+        let mut syncing = Syncing::Later;
+        let mut unacknowledged = Vec::new();
         for (entry, command) in entries.into_iter().zip(commands) {
             bytes += entry.bytes();
             if let Some(command) = command {
@@ -81,7 +82,8 @@ impl ApplyRound {
             }
             machine.head.applied = entry.at;
             if let LogPayload::Members(members) = entry.payload {
-                (machine.head.members, syncing) = (members, Syncing::Always);
+                machine.head.members = members;
+                syncing = Syncing::Always;
             }
             if bytes + machine.index_bytes >= ROUND_BYTES {
                 break;
@@ -108,7 +110,8 @@ impl ApplyRound {
     }
 
     fn command_of(&self, entry: &LogEntry) -> Result<Option<LogCommand>, ExactStoreError> {
-        let (runtime, mut command) = (&self.exact.runtime, command_of(entry)?);
+        let runtime = &self.exact.runtime;
+        let mut command = command_of(entry)?;
         if runtime.instruments.has(PlantedBug::ExpiryByOwnClock) {
             command.iter_mut().for_each(|command| command.time_ms = runtime.clock.wall_ms());
         }

@@ -180,7 +180,8 @@ impl Exact {
         seat: Seat,
     ) -> Option<CopiedState> {
         let remnant = self.trail_of_remnant(member.group, seat).await.ok()?;
-        let (copy, begun) = (self.state_copy(member.group, seat.copy + 1), Instant::now());
+        let copy = self.state_copy(member.group, seat.copy + 1);
+        let begun = Instant::now();
         let copied = match self.copy_rows(member, from, copy.keys).await {
             Some(CopyEnd::Complete) => copy.head().await.ok().flatten(),
             Some(CopyEnd::Interrupted) => {
@@ -226,13 +227,14 @@ impl Exact {
         // The deletion of an earlier attempt may still be queued. Its progress must not outlive its rows.
         self.disk.commit(Batch::new(), Syncing::Always).await.ok()?;
         let applied = || member.view.borrow().head.applied.index;
-        let (begin, mut report) =
-            (|| CopyProgress { applied: applied(), next: None, bytes: 0 }, None);
+        let begin = || CopyProgress { applied: applied(), next: None, bytes: 0 };
+        let mut report = None;
         let mut progress = self.copy_progress(keys).await.unwrap_or_else(begin);
         loop {
             self.disk.refuse_writes().ok()?;
             let (from, cursor) = progress.next.unzip();
-            let (from, has_begun) = (from.unwrap_or(leader), cursor.is_some());
+            let from = from.unwrap_or(leader);
+            let has_begun = cursor.is_some();
             let CopiedPage { mut batch, bytes, next } =
                 match self.next_page(member, from, keys, cursor).await {
                     Ok(page) => page,
@@ -297,7 +299,8 @@ impl Exact {
         if are_kept.len() != held.len() {
             return Err(NoPage::Refused);
         }
-        let (mut batch, mut bytes) = (Batch::new(), 0);
+        let mut batch = Batch::new();
+        let mut bytes = 0;
         for ((key, value), is_kept) in held.into_iter().zip(are_kept) {
             let row = CopyKeys::rest_of(&key);
             if is_kept {

@@ -100,7 +100,9 @@ impl Drop for MemberDriver {
         let end = Some(self.end.unwrap_or(MemberEnd::Stopped));
         *self.running.sources.lock() = CopySources::default();
         self.running.view.change(|view| {
-            (view.copy, view.leader, view.end) = (None, None, end);
+            view.copy = None;
+            view.leader = None;
+            view.end = end;
             true
         });
     }
@@ -225,7 +227,8 @@ impl MemberDriver {
     }
 
     fn propose(&mut self, proposals: Vec<(Work, Proposer)>) {
-        let (layout, time_ms) = (self.exact.layout.get(), self.exact.runtime.shared_ms());
+        let layout = self.exact.layout.get();
+        let time_ms = self.exact.runtime.shared_ms();
         let tie_ms = self.exact.runtime.tie_ms();
         let encode = |mut work| {
             if let Work::Transaction(transaction) = &mut work {
@@ -240,7 +243,8 @@ impl MemberDriver {
         let declaration = layout.as_deref().and_then(|layout| self.declaration(layout));
         let is_declaring = declaration.is_some();
         commands.extend(declaration.map(encode));
-        let (first_place, mut proposers) = (commands.len() as u64, Vec::new());
+        let first_place = commands.len() as u64;
+        let mut proposers = Vec::new();
         for (work, proposer) in proposals {
             match self.refusal(layout.as_deref(), &work) {
                 Some(refusal) => drop(proposer.send(refusal)),
@@ -313,7 +317,8 @@ impl MemberDriver {
     /// Returns the numbers of ready and required members, if too few are ready to store a write. Returns `None` if
     /// Raft's majority is at least the required number of copies, because a commit then guarantees enough copies.
     fn lacking_copies(&self, layout: &Layout) -> Option<Acks> {
-        let (members, needed) = (&self.member.log().state().members, self.acks(layout, 0));
+        let members = &self.member.log().state().members;
+        let needed = self.acks(layout, 0);
         if members.majority() >= needed.required {
             return None;
         }
@@ -433,7 +438,8 @@ impl MemberDriver {
         members.retain(|id| !self.member.has_caught_up(*id));
         let lacks_copies = leads && self.lacking_copies(&layout).is_some();
         self.running.view.change(|view| {
-            (view.lagging, view.lacks_copies) = (members, lacks_copies);
+            view.lagging = members;
+            view.lacks_copies = lacks_copies;
             false
         });
         if has_work {
@@ -506,7 +512,8 @@ impl MemberDriver {
     fn take_effect(&mut self, effect: MemberEffect) {
         match effect {
             MemberEffect::Send(packet, stored) => {
-                let (exact, bucket) = (Arc::clone(&self.exact), self.running.bucket.clone());
+                let exact = Arc::clone(&self.exact);
+                let bucket = self.running.bucket.clone();
                 self.sending.push(Box::pin(send(exact, bucket, self.keys(), packet, stored)));
             }
             MemberEffect::Confirmed { round, index } if round == self.reads.round => {
@@ -534,7 +541,8 @@ impl MemberDriver {
         if self.copying.is_some() || self.copied.is_some() || self.member.is_installing() {
             return;
         }
-        let (exact, running) = (Arc::clone(&self.exact), Arc::clone(&self.running));
+        let exact = Arc::clone(&self.exact);
+        let running = Arc::clone(&self.running);
         let seat = self.seat;
         self.copy_begun_at = Some(self.member.log().state().applied.index);
         self.copying =
@@ -563,7 +571,8 @@ impl MemberDriver {
     }
 
     fn begin_reads(&mut self) {
-        let (reads, term) = (&mut self.reads, self.member.leads());
+        let reads = &mut self.reads;
+        let term = self.member.leads();
         if reads.term != term {
             // Raft discards a pending leadership check when the term changes, so queue its readers again.
             reads.waiting.append(&mut reads.confirming);
@@ -586,7 +595,8 @@ impl MemberDriver {
     fn publish(&self) {
         let log = self.member.log();
         let has_state = log.state().applied.index > 0 && !self.member.is_installing();
-        let (copy, leader) = (has_state.then_some(self.seat.copy), self.member.leader());
+        let copy = has_state.then_some(self.seat.copy);
+        let leader = self.member.leader();
         self.running.view.change(|view| {
             let is_news = view.copy != copy || view.head.applied != log.state().applied;
             if is_news {
@@ -596,8 +606,11 @@ impl MemberDriver {
                 }
                 view.head.clone_from(log.state());
             }
-            (view.copy, view.last, view.leader) = (copy, log.last(), leader);
-            (view.is_copying, view.differs) = (self.copying.is_some(), self.member.differs());
+            view.copy = copy;
+            view.last = log.last();
+            view.leader = leader;
+            view.is_copying = self.copying.is_some();
+            view.differs = self.member.differs();
             is_news
         });
     }
@@ -607,7 +620,8 @@ impl MemberDriver {
         if self.applying.is_some() {
             return;
         }
-        let (mut entries, mut bytes): (Vec<LogEntry>, u64) = (Vec::new(), 0);
+        let mut entries: Vec<LogEntry> = Vec::new();
+        let mut bytes: u64 = 0;
         for entry in self.member.committed().take(AT_ONCE) {
             bytes += entry.bytes();
             let is_last = bytes >= ROUND_BYTES || matches!(entry.payload, LogPayload::Members(_));
@@ -620,8 +634,10 @@ impl MemberDriver {
         let later = self.proposers.split_off(&LogPosition { index: last.index + 1, ..last });
         let proposers = std::mem::replace(&mut self.proposers, later);
         let acks = if proposers.is_empty() { None } else { self.acks_of(last.index) };
-        let (exact, running) = (Arc::clone(&self.exact), Arc::clone(&self.running));
-        let (keys, head) = (self.keys(), self.member.log().state().clone());
+        let exact = Arc::clone(&self.exact);
+        let running = Arc::clone(&self.running);
+        let keys = self.keys();
+        let head = self.member.log().state().clone();
         self.applying = DiskWork::begin(|progress| {
             ApplyRound { exact, running, keys, progress, proposers, acks }.run(head, entries)
         });

@@ -59,8 +59,8 @@ impl Recurring for IndexRounds {
     }
 
     async fn round(&mut self, _report: &Report) -> RoundOutcome {
-        let (exact, layout) =
-            (&self.exact, self.exact.layout.get().expect("a serving node has a layout"));
+        let exact = &self.exact;
+        let layout = self.exact.layout.get().expect("a serving node has a layout");
         let before =
             self.seen.replace(Arc::clone(&layout)).filter(|_| Instant::now() < self.all_at);
         let features = &layout.state.features;
@@ -126,7 +126,8 @@ impl Exact {
 
     /// On a leader, does the remaining index work. On a follower, wakes the group. `None` if work remains.
     async fn keep_indexes(&self, layout: &Layout, member: &RunningMember) -> Option<()> {
-        let (declared, mut pace) = (self.declared_indexes(layout, &member.bucket), None);
+        let declared = self.declared_indexes(layout, &member.bucket);
+        let mut pace = None;
         loop {
             let MemberView { copy, leader, head, differs, .. } = member.view.borrow().clone();
             let indexes = match copy.filter(|_| head.has_indexes() && !differs) {

@@ -121,7 +121,8 @@ impl Exact {
         if call.has_expired(&state) {
             state = KeyState { head: KeyHead { bytes: None, ..state.head }, value: None };
         }
-        let (head, mut answer) = (state.head, call.found(&get.path.key, state));
+        let head = state.head;
+        let mut answer = call.found(&get.path.key, state);
         answer.left_out_bytes = head.bytes.filter(|_| !get.with_bodies);
         let name = head.dot(call.group).filter(|_| head.is_live()).map(|dot| dot.to_string());
         match get.version.clone().filter(|asked| Some(asked) != name.as_ref()) {
@@ -191,7 +192,8 @@ impl Exact {
 
     /// A page of a bucket's keys, in key order, from one snapshot.
     pub(crate) async fn list(&self, list: List) -> Result<ListAnswer, ListError> {
-        let (selection, now_ms) = (&list.selection, self.runtime.agreed_ms());
+        let selection = &list.selection;
+        let now_ms = self.runtime.agreed_ms();
         let mut call = self.begin(&selection.bucket, &list.terms, true)?;
         let layout = Arc::clone(&call.layout);
         let key = &self.layout.cursor_key_of(&layout, &selection.bucket);
@@ -268,7 +270,8 @@ impl Exact {
             .into_iter()
             .map(|(key, state)| call.listed(key, state, list.with_values))
             .collect();
-        let (group, share) = (call.group, call.share);
+        let group = call.group;
+        let share = call.share;
         Ok(ExactChanges { group, keys, has_more, read_to, revision, complete_after, share })
     }
 
@@ -357,7 +360,8 @@ impl Exact {
         let query =
             ExactQuery { keys: QueriedKeys::One(path.key.clone()), limit: 1, with_bodies: false };
         let version = |(_, KeyState { head, .. }): &(Key, KeyState)| {
-            let (deleted, bytes) = (!head.is_live(), head.bytes.unwrap_or_default());
+            let deleted = !head.is_live();
+            let bytes = head.bytes.unwrap_or_default();
             let modified = dates::short_rfc3339(head.stamp.wall_ms());
             Some(ExplainVersion {
                 version: head.dot(group?)?.to_string(),
@@ -416,7 +420,8 @@ impl AtomicOperation {
             }
             Self::Write(write) => *write,
         };
-        let (mutation, lifespan) = (write.mutation, write.lifespan);
+        let mutation = write.mutation;
+        let lifespan = write.lifespan;
         let mut conditions = mutation.conditions;
         conditions.extend(mutation.seen.as_condition());
         let action = match mutation.content {
@@ -578,7 +583,8 @@ impl BucketCall<'_> {
     }
 
     fn found(&mut self, key: &Key, state: KeyState) -> GetAnswer {
-        let (head, share) = (state.head, self.share.take().map(Arc::new));
+        let head = state.head;
+        let share = self.share.take().map(Arc::new);
         let version = self.version(state);
         // The leader has decided that the value is alive, whatever this node's clock says.
         let dated = version.as_ref().map(|version| VersionHead { expires_ms: 0, ..version.head() });

@@ -36,7 +36,8 @@ impl StateCopy<'_> {
             return Ok(page_of(Vec::new(), end));
         }
         let (entries, limit) = self.index_entries(&*snapshot, range, limit + 1).await?;
-        let (mut keys, mut bytes) = (Vec::with_capacity(entries.len()), 0);
+        let mut keys = Vec::with_capacity(entries.len());
+        let mut bytes = 0;
         let named: Vec<Key> = entries.iter().take(limit).map(|(_, key)| key.clone()).collect();
         for (index, key) in named.iter().cloned().enumerate() {
             self.warm_ahead(index, &named).await;
@@ -134,7 +135,9 @@ impl StateCopy<'_> {
         range: &IndexRange,
         mut count: usize,
     ) -> Result<(Vec<(Bytes, Key)>, usize), ExactStoreError> {
-        let (mut entries, mut positions, mut bytes) = (Vec::new(), range.positions.clone(), 0);
+        let mut entries = Vec::new();
+        let mut positions = range.positions.clone();
+        let mut bytes = 0;
         let mut looked_at = 0;
         let most =
             if range.key_prefix.is_empty() { ScanLimit { entries: count, ..PAGE } } else { PAGE };

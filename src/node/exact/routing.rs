@@ -141,8 +141,8 @@ impl Exact {
         ask: &ExactAsk,
         terms: &RequestOptions,
     ) -> Result<ExactAnswer, OperationError> {
-        let (is_write, is_stale) =
-            (matches!(ask, ExactAsk::Transact(_)), matches!(ask, ExactAsk::ReadStale(_)));
+        let is_write = matches!(ask, ExactAsk::Transact(_));
+        let is_stale = matches!(ask, ExactAsk::ReadStale(_));
         let mut layout = self.layout.serving()?;
         let leader = self.with_route(group, |route| route.leader);
         let is_near = is_stale && self.member(&layout, bucket).is_some();
@@ -165,7 +165,8 @@ impl Exact {
                 if let Some((peer, ask)) = search.next_call(&layout, ask) {
                     let is_relay = matches!(ask, ExactAsk::Relay(_));
                     let request = ExactRequest { bucket: bucket.clone(), ask };
-                    let (layout, id) = (Arc::clone(&layout), Some(terms.request_id.clone()));
+                    let layout = Arc::clone(&layout);
+                    let id = Some(terms.request_id.clone());
                     open.push(async move {
                         let answer =
                             self.call_for(&layout, &peer, request, terms.deadline, id).await;
@@ -336,7 +337,8 @@ impl<'a> LeaderSearch<'a> {
             Ok(ExactAnswer::TooFewCopies(acks)) => {
                 let reached = reached(layout, self.bucket, false, |_| ReplicaOutcome::NotSent);
                 self.refusal = Some(ExactFailure::TooFewCopies(Reached { acks, ..reached }).into());
-                (self.hint, self.next_call) = (Some(disk), Instant::now() + ASK_NEXT_AFTER);
+                self.hint = Some(disk);
+                self.next_call = Instant::now() + ASK_NEXT_AFTER;
                 return None;
             }
             Ok(ExactAnswer::Closed) => {

@@ -72,8 +72,8 @@ impl Exact {
         let is_behind = is_behind && !self.runtime.instruments.has(PlantedBug::MemberIdKept);
         let seated = self.seated.lock().clone();
         for group in seated {
-            let (first, last) =
-                (CopyKeys::of_group(group).start, CopyKeys { group, copy: u32::MAX }.head());
+            let first = CopyKeys::of_group(group).start;
+            let last = CopyKeys { group, copy: u32::MAX }.head();
             let concerns = |doubt: &Doubtful| {
                 matches!(doubt.space, Space::Exact | Space::Log)
                     && doubt.first <= last
@@ -217,7 +217,8 @@ impl Exact {
                 }
                 _ => (seat.copy, StateHead::default()),
             };
-            let (keys, head) = (CopyKeys { group: group.id, copy }, head.founded(group));
+            let keys = CopyKeys { group: group.id, copy };
+            let head = head.founded(group);
             let founder = Seat { copy, remnant: None, ..*seat };
             let mut batch = state_batch(keys, &head, &[]);
             if seat.remnant.is_some_and(|remnant| remnant.is_damaged) {

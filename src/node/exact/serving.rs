@@ -140,10 +140,8 @@ impl Exact {
                     *last = shortened.map(|(_, last)| last);
                 }
                 // Report exactly a majority, because the leadership check waits for no further responses.
-                let (got, n) = (
-                    member.view.borrow().head.members.majority(),
-                    holders(layout, &member.bucket).n(),
-                );
+                let got = member.view.borrow().head.members.majority();
+                let n = holders(layout, &member.bucket).n();
                 let got = got.min(n);
                 return Some(ExactAnswer::of_read(page, Acks { got, required: got, n }));
             }
@@ -236,7 +234,8 @@ impl Exact {
             _ => Some(member.checked(number, Box::pin(copy.head()).await)??.revision),
         };
         if let Some(shown) = shown {
-            (page.revision, page.read_to) = (revision, revision.max(shown));
+            page.revision = revision;
+            page.read_to = revision.max(shown);
         }
         if !query.with_bodies {
             let values = page.keys.iter_mut().filter_map(|(_, state)| state.value.as_mut());
@@ -253,7 +252,8 @@ pub(super) fn memory_to_build(query: &ExactQuery) -> usize {
 
 /// Ends a page early if its keys and metadata take much more memory than their stored bytes.
 fn page_within_memory(mut keys: Vec<(Key, KeyState)>, has_more: bool) -> ExactPage {
-    let (count, mut bytes) = (keys.len(), 0);
+    let count = keys.len();
+    let mut bytes = 0;
     keys.retain(|(key, state)| {
         let has_room = bytes < PAGE_BYTES;
         bytes += key.memory_bytes() + state.memory_bytes();

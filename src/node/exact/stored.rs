@@ -170,7 +170,9 @@ impl StateCopy<'_> {
         keys: &[Key],
     ) -> Result<Option<Vec<(Key, KeyState)>>, ExactStoreError> {
         let snapshot = self.store.snapshot_without_records()?;
-        let (mut found, mut bytes, mut memory) = (Vec::with_capacity(keys.len()), 0, 0);
+        let mut found = Vec::with_capacity(keys.len());
+        let mut bytes = 0;
+        let mut memory = 0;
         for (index, key) in keys.iter().enumerate() {
             self.warm_ahead(index, keys).await;
             let state = self.key_in(&*snapshot, key).await?;
@@ -253,7 +255,9 @@ impl StateCopy<'_> {
             list.entries.iter().map(parse_change).collect::<Result<_, _>>()?;
         let wanted = changes.iter().filter(|(_, key)| key.as_bytes().starts_with(prefix));
         let wanted: Vec<Key> = wanted.take(limit).map(|(_, key)| key.clone()).collect();
-        let (mut keys, mut bytes, mut read_to) = (Vec::new(), 0, after);
+        let mut keys = Vec::new();
+        let mut bytes = 0;
+        let mut read_to = after;
         let mut has_more = list.next.is_some();
         for (changed_at, key) in changes {
             if keys.len() >= limit || bytes >= PAGE_BYTES {
@@ -304,7 +308,8 @@ impl StateCopy<'_> {
     ) -> Result<u64, ExactStoreError> {
         let reads: Vec<_> = names.iter().map(|it| self.keys.row(it)).collect();
         let reads = stream::iter(reads).map(|key| self.store.get(Space::Exact, key));
-        let (mut reads, mut bytes) = (reads.buffered(ROWS_AT_ONCE), 0);
+        let mut reads = reads.buffered(ROWS_AT_ONCE);
+        let mut bytes = 0;
         for name in names {
             let stored = reads.next().await.expect("each name has a read")?;
             note_progress();
@@ -448,7 +453,8 @@ impl<'a> StoredBucket<'a> {
             (RowName::Value(key), _) => Some((key, None)),
             _ => None,
         });
-        let (rank, revision) = ((head.generation(), head.applied), head.revision);
+        let rank = (head.generation(), head.applied);
+        let revision = head.revision;
         Ok(Self { copy, rank, revision, replayed: replayed.collect() })
     }
 
@@ -458,7 +464,8 @@ impl<'a> StoredBucket<'a> {
     /// [`ExactStoreError`].
     pub async fn voters(&self) -> Result<BTreeSet<BTreeSet<MemberId>>, ExactStoreError> {
         let head = self.copy.head().await?.ok_or(ExactStoreError::Damaged)?;
-        let (mut all, mut next) = (vec![head.members], head.applied.index + 1);
+        let mut all = vec![head.members];
+        let mut next = head.applied.index + 1;
         loop {
             let entries = self.copy.entries(next..u64::MAX).await?;
             let Some(last) = entries.last() else { break };

@@ -48,7 +48,8 @@ impl Recurring for SeatRounds {
     async fn round(&mut self, _report: &Report) -> RoundOutcome {
         let exact = &self.exact;
         let layout = exact.layout.get().expect("a serving node has a layout");
-        let (state, mut outcome) = (&layout.state, RoundOutcome::Done);
+        let state = &layout.state;
+        let mut outcome = RoundOutcome::Done;
         let before = self.seen.replace(Arc::clone(&layout));
         let before = before.filter(|it| it.has_ring_of(&layout) && Instant::now() < self.all_at);
         let buckets = due_buckets(&layout, before.as_deref());
@@ -108,7 +109,8 @@ impl Recurring for ExactRounds {
     }
 
     async fn round(&mut self, _report: &Report) -> RoundOutcome {
-        let (exact, layout) = (&self.0, self.0.layout.get().expect("a serving node has a layout"));
+        let exact = &self.0;
+        let layout = self.0.layout.get().expect("a serving node has a layout");
         let members =
             layout.state.features.exact_buckets().filter_map(|(it, _)| exact.member(&layout, it));
         let members: Vec<Arc<RunningMember>> = members.collect();
@@ -207,7 +209,8 @@ impl Exact {
     }
 
     fn trouble(&self, layout: &Layout, bucket: &Bucket) -> Option<ExactTrouble> {
-        let (wanted, disk) = (wanted_members(layout, bucket), self.own_disk());
+        let wanted = wanted_members(layout, bucket);
+        let disk = self.own_disk();
         let member = self.member(layout, bucket);
         // A diverged copy may have writes that no other copy has, so the member does not leave.
         if member.as_ref().is_some_and(|member| member.view.borrow().differs) {
@@ -240,7 +243,8 @@ impl Exact {
     /// Adds the exact buckets to this node's progress in a transition.
     pub(crate) fn add_progress(&self, progress: &mut Progress) {
         let Some(layout) = self.layout.get() else { return };
-        let (features, awaited) = (&layout.state.features, self.awaited_groups(&layout));
+        let features = &layout.state.features;
+        let awaited = self.awaited_groups(&layout);
         for (bucket, trouble) in self.troubles(&layout) {
             let is_incoming = wanted_members(&layout, &bucket).learners.contains(&self.own_disk())
                 && features.exact(&bucket).is_some_and(|group| awaited.contains(&group.id));
@@ -260,7 +264,8 @@ impl Exact {
     /// The groups that existed when this node first reported on the running transition. Waiting for later ones too would
     /// never end while buckets are being created (correctness, section 12, rule 7).
     fn awaited_groups(&self, layout: &Layout) -> BTreeSet<GroupId> {
-        let (mut awaited, transition) = (self.awaited.lock(), layout.state.transition_id());
+        let mut awaited = self.awaited.lock();
+        let transition = layout.state.transition_id();
         if awaited.0 != transition {
             let groups = layout.state.features.exact_buckets().map(|(_, group)| group.id);
             *awaited = (transition, groups.collect());

@@ -191,7 +191,8 @@ impl Greetings {
         if (&answer.node, answer.incarnation) != (&identity.node, identity.incarnation) {
             return Found::Nobody;
         }
-        let (this, other) = (self.runtime.opened.boot.this, answer.hello.start());
+        let this = self.runtime.opened.boot.this;
+        let other = answer.hello.start();
         if other == this {
             return Found::This;
         }

@@ -160,7 +160,8 @@ impl Greetings {
 
     /// Registers a peer's start in memory.
     fn register(&self, peer: &Peer, hello: &Hello, report: &StartReport) {
-        let (node, starts) = (&peer.id, &self.peers.starts);
+        let node = &peer.id;
+        let starts = &self.peers.starts;
         let claimed = starts.claimed_address(peer);
         match starts.register(peer, hello, report) {
             Registration::Known => {}
@@ -276,8 +277,8 @@ impl Greetings {
             key: expected.map(|peer| self.past.key_for(peer.incarnation)),
             challenge,
         };
-        let (to, greet) =
-            (expected.map(|peer| peer.incarnation), Request::Greet(Box::new(greeting)));
+        let to = expected.map(|peer| peer.incarnation);
+        let greet = Request::Greet(Box::new(greeting));
         let outgoing = Outgoing { to, ..Outgoing::control(greet, deadline) };
         match self.peers.call_address(place, outgoing).await {
             Ok(Answer::Greeted(greeted)) => Some(*greeted),
@@ -302,7 +303,8 @@ impl Greetings {
         }
         let is_proven =
             note.key.is_none_or(|key| greeted.proof == address_proof(key, challenge, place));
-        let (node, from) = (&peer.id, peer.address());
+        let node = &peer.id;
+        let from = peer.address();
         if *place == from {
             // If the proof fails at the known address, forget the peer's key so that a new one is accepted. The peer
             // may run on a copy that predates its directory's secret, and so has generated another secret.

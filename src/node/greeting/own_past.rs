@@ -91,7 +91,8 @@ impl OwnPast {
     /// Compares a peer's knowledge of this directory with the directory itself, and stops serving if they conflict.
     /// `is_established` means that peers have already accepted this process as the node.
     pub(crate) async fn hear(&self, from: &NodeId, opinion: Opinion, is_established: bool) {
-        let (mine, known) = (self.runtime.opened.boot.this, opinion.mark);
+        let mine = self.runtime.opened.boot.this;
+        let known = opinion.mark;
         if known.start < mine || self.runtime.phase.borrow().is_over() {
             return;
         }

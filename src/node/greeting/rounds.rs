@@ -69,7 +69,8 @@ impl Greetings {
         let layout = self.layout.get().expect("the layout is set before greetings begin");
         let others = layout.others().count();
         let deadline = Instant::now() + CONFIRM_WITHIN;
-        let (mut greeted, mut foreign) = (Greeted::default(), None);
+        let mut greeted = Greeted::default();
+        let mut foreign = None;
         loop {
             let mut targets = self.targets(&layout, |peer| !greeted.answers.contains_key(&peer.id));
             self.add_named(&layout, &mut targets).await;
@@ -222,7 +223,8 @@ impl Recurring for GreetingRounds {
     }
 
     async fn round(&mut self, _report: &Report) -> RoundOutcome {
-        let (greetings, runtime) = (&self.greetings, &self.greetings.runtime);
+        let greetings = &self.greetings;
+        let runtime = &self.greetings.runtime;
         let stopping = runtime.phase.wait_for(|phase| *phase == Phase::Stopping);
         tokio::select! {
             biased;

@@ -17,8 +17,8 @@ pub(crate) fn are_too_many_behind(greetings: &Greetings) -> bool {
         true => greetings.past.behind().is_some(),
         false => greetings.peers.starts.is_behind(peer),
     };
-    let (voters, behind) =
-        (layout.state.voters().count(), voting_peers(&layout).filter(is_behind).count());
+    let voters = layout.state.voters().count();
+    let behind = voting_peers(&layout).filter(is_behind).count();
     behind > 0 && voters - behind <= voters / 2
 }
 

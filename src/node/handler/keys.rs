@@ -134,7 +134,8 @@ impl Node {
         terms: &CallOptions,
         replies: &mut [KeyReply],
     ) {
-        let (mut share, mut bytes) = (Growing::default(), 0);
+        let mut share = Growing::default();
+        let mut bytes = 0;
         let answer = |index: usize, stored: Option<Bytes>, purge| {
             let Some(index) = index.checked_sub(turns.len()) else {
                 if let Ok(summary) = summary_of(stored) {
@@ -190,7 +191,8 @@ impl Node {
 
     /// Reads one key. A whole record waits for the memory budget, because peers may request many large records at once.
     async fn answer_read(&self, place: &Place, part: Part, terms: &CallOptions) -> KeyReply {
-        let (mut share, room) = (Growing::default(), &self.runtime.memory.peers);
+        let mut share = Growing::default();
+        let room = &self.runtime.memory.peers;
         let decode = |stored: Bytes| {
             if part == Part::Record {
                 // Only this replica can put a damaged record into quarantine.
@@ -321,7 +323,8 @@ impl Node {
         request_id: Option<RequestId>,
         terms: &CallOptions,
     ) -> Result<Write, Refusal> {
-        let (now, now_ms) = (Instant::now(), self.runtime.shared_ms());
+        let now = Instant::now();
+        let now_ms = self.runtime.shared_ms();
         let left = Duration::from_millis(forwarded.deadline_ms.saturating_sub(now_ms));
         if left.is_zero() {
             return Err(Refusal::LateByClock(now_ms));

@@ -144,7 +144,8 @@ fn bundled(replies: Vec<KeyReply>) -> Reply {
 
 /// Begins the span of a peer's request; `None` if it is not traced.
 fn begin_span(runtime: &Runtime, envelope: &Envelope, trace: Option<TraceParent>) -> Option<Span> {
-    let (tracer, parent) = (runtime.tracer.as_ref()?, trace?);
+    let tracer = runtime.tracer.as_ref()?;
+    let parent = trace?;
     let mut span = tracer.begin_answer(envelope.request.kind().0, parent);
     span.note("starling.from", envelope.from.to_string());
     if let Some(request_id) = &envelope.request_id {
@@ -257,7 +258,8 @@ impl Node {
         if !self.greetings.claim.is_kept() && !needs_no_claim {
             self.greetings.wait_for_claim(deadline_of(&envelope)).await?;
         }
-        let (epochs, candidates) = (&self.cluster.epochs, &self.cluster.candidates);
+        let epochs = &self.cluster.epochs;
+        let candidates = &self.cluster.candidates;
         match &envelope.request {
             Request::Found(offer) => {
                 self.first_state.answer_offer(offer).map(|it| Answer::Offer(Box::new(it)))

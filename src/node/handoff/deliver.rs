@@ -57,7 +57,8 @@ impl Handoff {
         }
         let has_failed = Arc::new(AtomicBool::new(false));
         let deliveries = chunks.into_iter().map(|chunk| {
-            let (handoff, has_failed) = (Arc::clone(self), Arc::clone(&has_failed));
+            let handoff = Arc::clone(self);
+            let has_failed = Arc::clone(&has_failed);
             async move {
                 if !has_failed.load(Ordering::Relaxed) && !handoff.deliver_chunk(&chunk).await {
                     has_failed.store(true, Ordering::Relaxed);
@@ -85,7 +86,8 @@ impl Handoff {
         if chunk.len() > 1 {
             warm(&self.replica, chunk.iter().map(|(kept, _)| &kept.place)).await;
         }
-        let (mut left, mut most) = (chunk, chunk.len());
+        let mut left = chunk;
+        let mut most = chunk.len();
         while let Some((kept, hint)) = left.first() {
             most = most.min(left.len());
             if most > 1 {
@@ -104,7 +106,8 @@ impl Handoff {
                 Delivery::Pointless => {}
                 Delivery::Failed => return false,
             }
-            (left, most) = (&left[1..], chunk.len());
+            left = &left[1..];
+            most = chunk.len();
         }
         true
     }
@@ -119,7 +122,8 @@ impl Handoff {
         let layout = self.layout.get().expect("the layout is set before handoff begins");
         let (first, _) = chunk.first()?;
         let vnode = first.place.vnode;
-        let (mut records, mut bytes) = (Vec::with_capacity(chunk.len()), 0);
+        let mut records = Vec::with_capacity(chunk.len());
+        let mut bytes = 0;
         for (kept, _) in chunk {
             if !is_replica(&layout, kept) {
                 return None;
@@ -276,10 +280,8 @@ impl Handoff {
     ) -> Result<Option<Bytes>, Delivery> {
         self.sent_bytes.fetch_add(record.record.len() as u64, Ordering::Relaxed);
         let deadline = Instant::now() + self.runtime.time_for_records(DELIVERY_TIMEOUT);
-        let (to, records) = (
-            (&**set.peer(replica), set.vnode_at(replica)),
-            vec![(kept.place.path.clone(), record)],
-        );
+        let to = (&**set.peer(replica), set.vnode_at(replica));
+        let records = vec![(kept.place.path.clone(), record)];
         let taken = self.reach.give(&set.at, to, source, records, deadline).await;
         Ok(taken.map_err(|_| Delivery::Failed)?.pop().map(|(_, taken)| taken.record))
     }

@@ -93,7 +93,8 @@ impl Recurring for HandoffRounds {
 impl Handoff {
     pub(crate) fn new(parts: &CoreParts) -> Self {
         let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
-        let (hint_store, sent_bytes) = (HintStore::new(&replica), AtomicU64::default());
+        let hint_store = HintStore::new(&replica);
+        let sent_bytes = AtomicU64::default();
         Self {
             hint_store,
             runtime,

@@ -237,7 +237,8 @@ impl Layout {
     }
 
     pub(crate) fn stamped(&self) -> StampedState {
-        let (state, delta) = (Arc::clone(&self.state), self.delta.clone());
+        let state = Arc::clone(&self.state);
+        let delta = self.delta.clone();
         StampedState { state, stamp: self.stamp, delta }
     }
 

@@ -232,7 +232,8 @@ impl Links {
             .lock()
             .entry(site.cluster)
             .or_insert_with(|| self.runtime.random.u64() as usize % urls.len().max(1));
-        let (mut refusal, mut failures) = (None, BTreeMap::new());
+        let mut refusal = None;
+        let mut failures = BTreeMap::new();
         for (index, url) in urls.iter().enumerate().cycle().skip(first).take(urls.len()) {
             let call =
                 timeout(LONGEST_CALL, self.transport()?.ask(&site.address, url, bucket, request));

@@ -95,15 +95,16 @@ impl PullNotes {
 
     /// Forgets all pulls except these.
     pub(crate) fn retain(&self, needed: &BTreeSet<PullId>) {
-        let (known, links) =
-            (&mut *self.known.lock(), BTreeSet::from_iter(needed.iter().map(PullId::link)));
+        let known = &mut *self.known.lock();
+        let links = BTreeSet::from_iter(needed.iter().map(PullId::link));
         known.pulls.retain(|id, _| needed.contains(id));
         known.links.retain(|id, _| links.contains(id));
     }
 
     /// Takes the newer notes of another node, if it responds.
     pub(crate) async fn learn_from(&self, layout: &Layout, peer: &Peer) {
-        let (asked_at, deadline) = (self.now(), Instant::now() + ASK_TIMEOUT);
+        let asked_at = self.now();
+        let deadline = Instant::now() + ASK_TIMEOUT;
         let call =
             self.parts.peers.call_until_stop(&layout.stamp, peer, Request::AllNotes, deadline);
         if let Ok(Answer::AllNotes(notes)) = call.await {
@@ -131,7 +132,9 @@ impl PullNotes {
         if !disk.has_reserve() {
             return;
         }
-        let (wall_ms, steady, notes) = (runtime.clock.wall_ms(), self.now(), self.all());
+        let wall_ms = runtime.clock.wall_ms();
+        let steady = self.now();
+        let notes = self.all();
         let stored = frame::encode(FORMAT, &StoredNotes { wall_ms, steady, notes });
         let mut batch = Batch::default();
         batch.put(Space::Meta, MetaKey::PullNotes.to_bytes(), stored);

@@ -55,7 +55,8 @@ impl Rollback {
     /// Stops this node's sharing if the position shows a rollback that no rejoin has ended.
     pub(crate) async fn check(&self, layout: &Layout, bucket: &Bucket, position: Option<&str>) {
         let Some(position) = position else { return };
-        let (era, seen) = (layout.state.features.site_history().era, split_era(position).0);
+        let era = layout.state.features.site_history().era;
+        let seen = split_era(position).0;
         if seen < era
             || !self.has_lost(layout, bucket, position).await
             || self.parts.runtime.instruments.has(PlantedBug::RollbackIgnored)
@@ -105,7 +106,8 @@ impl Rollback {
 
     /// Whether a node's disk has lost writes up to its witness. `None` if that is unknown.
     async fn disk_lacks(&self, layout: &Layout, peer: &Arc<Peer>, seen: Witness) -> Option<bool> {
-        let (peers, starts) = (&self.parts.peers, &self.parts.peers.starts);
+        let peers = &self.parts.peers;
+        let starts = &self.parts.peers.starts;
         if Arc::ptr_eq(peer, layout.this()) {
             return starts.lacks_here(seen);
         }

@@ -108,7 +108,8 @@ async fn a_request_releases_its_memory_while_it_waits_for_more() {
 
 #[tokio::test(start_paused = true)]
 async fn one_second_share_at_a_time_exceeds_the_budget() {
-    let (room, soon) = (room(4 * MIB), || Instant::now() + PATIENCE);
+    let room = room(4 * MIB);
+    let soon = || Instant::now() + PATIENCE;
     let bodies = [(); 2].map(|()| room.try_take(2 * MIB).expect("there"));
     let first = room.take_second(2 * MIB, soon()).await.expect("it does not wait for itself");
     assert!(room.take_second(2 * MIB, soon()).await.is_none());

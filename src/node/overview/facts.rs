@@ -136,7 +136,8 @@ impl Look<'_> {
     }
 
     fn unready_indexes(&self) -> Vec<UnreadyIndex> {
-        let (features, mut unready) = (&self.layout.state.features, Vec::new());
+        let features = &self.layout.state.features;
+        let mut unready = Vec::new();
         let mut by_bucket: BTreeMap<&Bucket, Vec<&BuildReport>> = BTreeMap::new();
         for report in self.statuses().flat_map(|(_, status)| &status.builds) {
             by_bucket.entry(&report.bucket).or_default().push(report);
@@ -192,7 +193,8 @@ impl Look<'_> {
 
     /// The long repairs and their progress, beginning with those that have their turn.
     fn repairs(&self) -> Vec<(NodeId, String)> {
-        let (mut running, mut waiting) = (Vec::new(), Vec::new());
+        let mut running = Vec::new();
+        let mut waiting = Vec::new();
         for (id, status) in self.statuses() {
             let is_long = |it: &&Task| it.name == REPAIR_TASK && it.since >= LONG_WORK_SECONDS;
             for task in status.tasks.iter().filter(is_long) {

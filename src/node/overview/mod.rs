@@ -188,10 +188,12 @@ impl Overview {
         peer: &Peer,
         deadline: Instant,
     ) -> Option<(NodeId, ReportedStatus)> {
-        let (asked_ms, start) = (self.runtime.clock.wall_ms(), self.start_of(peer));
+        let asked_ms = self.runtime.clock.wall_ms();
+        let start = self.start_of(peer);
         let answer = self.peers.call_in_ring(layout, peer, &Request::Status, deadline).await;
         let Ok(Answer::Status(status)) = answer else { return None };
-        let (incarnation, at) = (peer.incarnation, Instant::now());
+        let incarnation = peer.incarnation;
+        let at = Instant::now();
         let call_ms = asked_ms..=self.runtime.clock.wall_ms();
         let clock_ahead_ms = status.now_ms.map(|theirs_ms| clocks::ahead_ms(theirs_ms, &call_ms));
         let status = Arc::new(*status);
@@ -213,7 +215,8 @@ impl Overview {
         all.retain(|id, it| it.status.starting.is_none() && self.still_counts(layout, id, it));
         let me = layout.this();
         if let Ok(status) = self.own_status() {
-            let (incarnation, at) = (me.incarnation, Instant::now());
+            let incarnation = me.incarnation;
+            let at = Instant::now();
             let reported = ReportedStatus {
                 incarnation,
                 start: None,

@@ -66,7 +66,10 @@ impl Outgoing {
     /// A message about the cluster itself, to whichever node answers.
     pub(crate) fn control(request: Request, deadline: Instant) -> Self {
         let lane = Lane::Control;
-        let (to, speaks_for, request_id, trace) = (None, None, None, None);
+        let to = None;
+        let speaks_for = None;
+        let request_id = None;
+        let trace = None;
         Self { to, speaks_for, lane, request, deadline, request_id, trace }
     }
 }
@@ -211,7 +214,8 @@ impl Peers {
             || matches!(&request, Request::Bundle(bundle) if bundle.is_read() && !bundle.may_wait);
         let _step = Scope::begin_step(name, Some(&peer.id));
         let span = Scope::begin_span(|branch| branch.call(name, &peer.id));
-        let (speaks_for, trace) = (None, span.as_ref().and_then(Span::parent));
+        let speaks_for = None;
+        let trace = span.as_ref().and_then(Span::parent);
         let outgoing = Outgoing { to, speaks_for, lane, request, deadline, request_id, trace };
         let mut reply = self.send(&peer.address(), Some(*at), &outgoing).await;
         if matches!(reply, Err(PeerFailure::Refused(Refusal::Unlearnt))) {
@@ -440,7 +444,8 @@ impl Peers {
         // If the peer's version can't encode the request, its release can't serve it either.
         let message = self.enveloped(version, stamp, outgoing);
         let bytes = message.map_err(|_| PeerFailure::Refused(Refusal::NotServing))?;
-        let (lane, deadline) = (outgoing.lane, outgoing.deadline);
+        let lane = outgoing.lane;
+        let deadline = outgoing.deadline;
         let sent_at = self.runtime.clock.steady();
         let bytes =
             self.transport.call(address, lane, Written { version, bytes }, deadline).await?;

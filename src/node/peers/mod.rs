@@ -59,8 +59,10 @@ impl Peers {
         store: Arc<dyn Store>,
     ) -> Self {
         let starts = Starts::new(runtime, store);
-        let (runtime, layout) = (Arc::clone(runtime), Arc::clone(layout));
-        let (membership, learner) = (Membership::new(), OnceLock::new());
+        let runtime = Arc::clone(runtime);
+        let layout = Arc::clone(layout);
+        let membership = Membership::new();
+        let learner = OnceLock::new();
         Self {
             runtime,
             layout,

@@ -65,8 +65,11 @@ struct KnownStart {
 
 impl KnownStart {
     fn new(note: PeerNote) -> Self {
-        let (settled, lately) = (note.mark.position, VecDeque::new());
-        let (is_heard, is_heard_before, is_doubted) = (false, false, false);
+        let settled = note.mark.position;
+        let lately = VecDeque::new();
+        let is_heard = false;
+        let is_heard_before = false;
+        let is_doubted = false;
         Self { note, is_heard, is_heard_before, lately, settled, greeted: None, is_doubted }
     }
 
@@ -203,7 +206,8 @@ impl Starts {
                 return Registration::Replaced;
             }
             registration = if is_lacking { Registration::Lacking } else { Registration::New };
-            let (mark, before) = (Mark { start, position: 0 }, Some(seen.start));
+            let mark = Mark { start, position: 0 };
+            let before = Some(seen.start);
             let note = PeerNote { mark, before, is_lacking, ..known.note.clone() };
             *known = KnownStart { is_heard_before: known.is_heard, ..KnownStart::new(note) };
         }
@@ -252,7 +256,8 @@ impl Starts {
     pub(crate) fn age_positions(&self) {
         // Allow extra time: on a slow network, a message with a large value arrives after later messages on other
         // lanes.
-        let (now, age) = (Instant::now(), self.runtime.time_for_records(OVERTAKEN_FOR));
+        let now = Instant::now();
+        let age = self.runtime.time_for_records(OVERTAKEN_FOR);
         for known in self.known.lock().values_mut() {
             known.lately.push_back((now, known.note.mark.position));
             while let Some((_, position)) = known.lately.pop_front_if(|(at, _)| now - *at >= age) {

@@ -203,8 +203,10 @@ impl<T: Send + 'static> Calls<T> {
                 && message.bytes + bytes <= MAX_BYTES
         };
         let at = self.unsent.iter().position(has_room).unwrap_or_else(|| {
-            let (peer, usual) = (Arc::clone(peer), self.keys.min(USUAL_KEYS));
-            let (tags, keys) = (Vec::with_capacity(usual), Vec::with_capacity(usual));
+            let peer = Arc::clone(peer);
+            let usual = self.keys.min(USUAL_KEYS);
+            let tags = Vec::with_capacity(usual);
+            let keys = Vec::with_capacity(usual);
             self.unsent.push(Message { peer, packing, bytes: 0, tags, keys, lists: Vec::new() });
             self.unsent.len() - 1
         });
@@ -219,7 +221,9 @@ impl<T: Send + 'static> Calls<T> {
 
     /// Sends a request in a message of its own. Only then may it wait on the receiver for a turn or for memory.
     pub(crate) fn ask_alone(&mut self, peer: &Arc<Peer>, tag: T, question: impl Into<Question>) {
-        let (peers, peer, terms) = (Arc::clone(&self.peers), Arc::clone(peer), self.terms.clone());
+        let peers = Arc::clone(&self.peers);
+        let peer = Arc::clone(peer);
+        let terms = self.terms.clone();
         let question = question.into();
         self.run(tag, async move { question.ask_alone(&peers, &terms, &peer).await });
     }
@@ -246,8 +250,9 @@ impl<T: Send + 'static> Calls<T> {
         let peer = set.peer(replica);
         match question {
             Question::Key(request) if replica.0 >= set.n() => {
-                let (peers, peer, terms) =
-                    (Arc::clone(&self.peers), Arc::clone(peer), self.terms.clone());
+                let peers = Arc::clone(&self.peers);
+                let peer = Arc::clone(peer);
+                let terms = self.terms.clone();
                 self.run(
                     tag,
                     async move { call_new_replica(&peers, &terms, &peer, request).await },
@@ -320,7 +325,8 @@ impl<T: Send + 'static> Calls<T> {
         if self.open.is_empty() {
             return;
         }
-        let (open, phase) = (std::mem::take(&mut self.open), self.peers.runtime.phase());
+        let open = std::mem::take(&mut self.open);
+        let phase = self.peers.runtime.phase();
         self.peers.runtime.tasks.adopt(async move {
             let stopping = phase.wait_for(|phase| *phase == Phase::Stopping);
             let mut open = std::pin::pin!(open.take_until(stopping));

@@ -67,7 +67,8 @@ impl Reach {
             let request = match records.as_slice() {
                 [] => return Ok(records),
                 [(path, record)] => {
-                    let (path, record) = (path.clone(), record.clone());
+                    let path = path.clone();
+                    let record = record.clone();
                     Request::Merge { path, table: vnode.table, record, answers: false }
                 }
                 _ => Request::Push { vnode, records: records.clone() },
@@ -136,7 +137,8 @@ impl Reach {
         records: Records,
         from: (&NodeId, Syncing),
     ) -> Vec<Result<(), Refusal>> {
-        let (records, deadline) = (&records, self.holder_deadline());
+        let records = &records;
+        let deadline = self.holder_deadline();
         let merge = |layout: Arc<Layout>| async move {
             let merged =
                 self.replica.merge_all(&layout.stamp, vnode, records.clone(), from, deadline).await;

@@ -98,11 +98,13 @@ impl Repair {
         }
         let shared = layout.shared_vnodes(from);
         let now = Instant::now();
-        let (trees, theirs) = (&self.replica.trees, unpacked(theirs));
+        let trees = &self.replica.trees;
+        let theirs = unpacked(theirs);
         if theirs.len() != shared.len() {
             return Err(Refusal::Malformed);
         }
-        let (mut places, mut equal) = (Vec::new(), Vec::new());
+        let mut places = Vec::new();
+        let mut equal = Vec::new();
         for ((place, vnode), root) in (0..).zip(shared).zip(theirs) {
             if !trees.is_ready(vnode) || trees.roots(&[vnode]) != [root] {
                 places.push(place);
@@ -126,7 +128,8 @@ impl Repair {
         lists: Vec<(KeysOfVnode, Vec<LeafPart>)>,
         paths: &KeyRange,
     ) -> Reply {
-        let (mut answers, mut bytes) = (Vec::with_capacity(lists.len()), 0);
+        let mut answers = Vec::with_capacity(lists.len());
+        let mut bytes = 0;
         for (list, parts) in lists {
             let vnode = list.vnode;
             answers.push(match self.compare_list(list, &parts, paths).await {
@@ -154,7 +157,8 @@ impl Repair {
         let LeafPage { whole: mut read, cut } = read.map_err(|_| Refusal::StoreFailed)?;
         let is_whole = cut.is_none();
         if let Some((begin, next)) = cut {
-            let (unread, shape) = (&leaves[read.len()..], self.layout.shape());
+            let unread = &leaves[read.len()..];
+            let shape = self.layout.shape();
             let later = BTreeSet::from_iter(&unread[1..]);
             theirs.retain(|(path, _)| match (vnode, leaf_of(shape, path)) {
                 leaf if leaf == unread[0] => path.to_bytes() < next,
@@ -190,7 +194,9 @@ impl Repair {
         bytes: &mut usize,
     ) -> KeysAnswer {
         let Comparison { mut wanted, given } = comparison;
-        let (mut answer, mut sent, mut together) = (KeysAnswer::default(), 0, LOADED_FIRST);
+        let mut answer = KeysAnswer::default();
+        let mut sent = 0;
+        let mut together = LOADED_FIRST;
         while sent < given.len() && *bytes < RECORD_BYTES {
             let next = given[sent..].iter().take(together);
             let next: Vec<Place> = next.map(|path| Place::new(vnode, path.clone())).collect();

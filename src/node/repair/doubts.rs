@@ -200,7 +200,8 @@ impl Doubts {
         vnode: VnodeId,
         doubt: &Doubtful,
     ) -> anyhow::Result<Vec<Place>> {
-        let (mut wrong, mut range) = (Vec::new(), vnode_range(vnode));
+        let mut wrong = Vec::new();
+        let mut range = vnode_range(vnode);
         loop {
             let from = (&*self.disk, &self.replica.trees);
             let (records, next) = read_page(from, vnode, &range, |key| is_in(doubt, key)).await?;

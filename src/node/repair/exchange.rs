@@ -203,7 +203,8 @@ impl Repair {
             let wanted = (0..).zip(&shared).filter(|(at, _)| places.contains(at) == is_different);
             wanted.filter(|(at, _)| ready[*at as usize]).map(|(_, vnode)| *vnode).collect()
         };
-        let (differ, equal) = (of(true), of(false));
+        let differ = of(true);
+        let equal = of(false);
         let prove = |mut vnodes: Vec<VnodeId>| {
             vnodes.retain(|vnode| self.replica.trees.known_root(*vnode).is_some());
             self.proofs.proven(&peer.id, &vnodes, begun);
@@ -281,7 +282,8 @@ impl Moved {
 impl<'a> Exchange<'a> {
     fn new(repair: &'a Arc<Repair>, layout: &Layout, peer: &'a Arc<Peer>) -> Self {
         let pace = Pace::new(&repair.runtime, repair.runtime.settings.repair.max_bytes_per_second);
-        let (moved, begun) = (Moved::default(), Instant::now());
+        let moved = Moved::default();
+        let begun = Instant::now();
         Self {
             repair,
             at: layout.stamp,
@@ -333,9 +335,11 @@ impl<'a> Exchange<'a> {
         // Vnodes without differing leaves have become equal meanwhile.
         let mut done: Vec<VnodeId> = equal.into_iter().map(|(vnode, _)| vnode).collect();
         let mut failure = None;
-        let (repair, at, peer) = (self.repair, self.at, self.peer);
-        let (all, finished) =
-            (left.iter().map(|(_, leaves)| leaves.len()).sum(), AtomicUsize::new(0));
+        let repair = self.repair;
+        let at = self.at;
+        let peer = self.peer;
+        let all = left.iter().map(|(_, leaves)| leaves.len()).sum();
+        let finished = AtomicUsize::new(0);
         let advance = |more| progress(finished.fetch_add(more, Ordering::Relaxed) + more, all);
         advance(0);
         while !left.is_empty() && !self.has_yielded {
@@ -383,7 +387,8 @@ impl<'a> Exchange<'a> {
         &mut self,
         vnodes: &[VnodeId],
     ) -> Result<Vec<(VnodeId, Vec<LeafIndex>)>, Failure> {
-        let (repair, shape) = (self.repair, self.repair.layout.shape());
+        let repair = self.repair;
+        let shape = self.repair.layout.shape();
         let branches = |vnode: &VnodeId| {
             (*vnode, packed(&repair.replica.trees.with(*vnode, shape, |tree| tree.branches())))
         };

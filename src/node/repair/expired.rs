@@ -104,7 +104,8 @@ impl Repair {
         if first.entries.is_empty() {
             return Ok(RoundOutcome::Done);
         }
-        let (mut pace, mut outcome) = (Pace::new(&self.runtime, 0), RoundOutcome::Done);
+        let mut pace = Pace::new(&self.runtime, 0);
+        let mut outcome = RoundOutcome::Done;
         for vnode in layout.own_vnodes() {
             let layout = self.layout.get().expect("only a serving node frees values");
             if layout.state.transition.is_some() || layout.state.has_former(vnode.partition) {
@@ -125,7 +126,8 @@ impl Repair {
         report: &Report,
         pace: &mut Pace,
     ) -> Result<(), ReadError> {
-        let (set, is_urgent) = (layout.replicas_of(vnode), self.disk.runs_full());
+        let set = layout.replicas_of(vnode);
+        let is_urgent = self.disk.runs_full();
         let Some(rank) = set.local else { return Ok(()) };
         let mut grace = self.runtime.settings.gc_grace;
         let mut turn = grace;
@@ -165,7 +167,8 @@ impl Repair {
         is_urgent: bool,
         patience_ms: u64,
     ) -> Option<(Place, Bytes)> {
-        let (noted, deleted) = (parse_noted_key(key).ok()?, Deleted::decode(value).ok()?);
+        let noted = parse_noted_key(key).ok()?;
+        let deleted = Deleted::decode(value).ok()?;
         let bucket = &noted.path.bucket;
         let grace_ms = self.freeing_grace_ms(layout, bucket, is_urgent);
         let is_before_purge = match deleted.kind {

@@ -77,8 +77,10 @@ impl<'a> Parcel<'a> {
         pace: &'a Mutex<Pace>,
         advance: &'a (dyn Fn(usize) + Sync),
     ) -> Self {
-        let (failed, refused) = (BTreeMap::new(), BTreeSet::new());
-        let (moved, counted) = (Moved::default(), Moved::default());
+        let failed = BTreeMap::new();
+        let refused = BTreeSet::new();
+        let moved = Moved::default();
+        let counted = Moved::default();
         Self {
             repair,
             at,
@@ -218,7 +220,8 @@ impl<'a> Parcel<'a> {
             Answer::Keys(answers) if answers.len() == asked.len() => answers,
             _ => return Err(PeerFailure::WrongAnswer),
         };
-        let (mut parts, mut again) = (Vec::new(), VecDeque::new());
+        let mut parts = Vec::new();
+        let mut again = VecDeque::new();
         for ((vnode, leaves), answer) in asked.into_iter().zip(answers) {
             match answer {
                 Ok(answer) => {
@@ -247,7 +250,8 @@ impl<'a> Parcel<'a> {
         parts: Vec<(VnodeId, KeysAnswer)>,
         later: usize,
     ) -> Result<(), Failure> {
-        let (mut given, mut wanted) = (Vec::new(), BTreeSet::new());
+        let mut given = Vec::new();
+        let mut wanted = BTreeSet::new();
         for (vnode, answer) in parts {
             self.moved.records += answer.records.len() as u64;
             self.moved.bytes +=
@@ -263,8 +267,10 @@ impl<'a> Parcel<'a> {
             wanted.into_iter().map(|(vnode, path)| Place::new(vnode, path)).collect();
         let places = self.repair.disposal.without_leftovers(places).await;
         warm(&self.repair.replica, places.iter()).await;
-        let (mut batch, mut size) = (BTreeMap::<VnodeId, Records>::new(), 0);
-        let (all, leaves) = (places.len(), self.open_leaves.saturating_sub(later));
+        let mut batch = BTreeMap::<VnodeId, Records>::new();
+        let mut size = 0;
+        let all = places.len();
+        let leaves = self.open_leaves.saturating_sub(later);
         for (unsent, place) in (0..all).rev().zip(places) {
             let carried = match self.repair.replica.carried(&place).await {
                 Ok(Some(carried)) => carried,

@@ -53,7 +53,8 @@ impl Progress {
 
     /// Reports the part of the present comparison that is done, from 0 to 1.
     pub(super) fn advance(&mut self, part: f64, comparing: &Report) {
-        let (repair, peer) = (&self.repair, &self.peer);
+        let repair = &self.repair;
+        let peer = &self.peer;
         self.done = (1.0 - self.done_earlier).mul_add(part, self.done_earlier);
         let done = (self.done * WHOLE as f64) as usize;
         let with_peer = self.estimate.describe(&format!("with {peer}"), done, WHOLE);
@@ -76,7 +77,8 @@ impl Progress {
     pub(super) fn paused(mut self) -> Option<Self> {
         let what = format!("its turn to exchange records with {}", self.peer);
         self.task.as_ref()?.wait_for(what);
-        (self.done_earlier, self.estimate) = (self.done, Estimate::default());
+        self.done_earlier = self.done;
+        self.estimate = Estimate::default();
         Some(self)
     }
 }

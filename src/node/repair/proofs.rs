@@ -180,7 +180,8 @@ impl Proofs {
             match node {
                 Some(node) => {
                     let pair = pairs.entry(node).or_default();
-                    (pair.due, pair.requested) = (None, Some(at));
+                    pair.due = None;
+                    pair.requested = Some(at);
                 }
                 None => pairs.values_mut().for_each(|pair| pair.due = None),
             }

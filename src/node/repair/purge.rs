@@ -373,8 +373,8 @@ impl Round<'_> {
     }
 
     async fn one(&self, peer: &Arc<Peer>, order: PurgeOrder) -> Result<PurgeAnswer, Stop> {
-        let (request, deadline) =
-            (Request::Purge { vnode: self.vnode, order }, Instant::now() + ORDER_TIMEOUT);
+        let request = Request::Purge { vnode: self.vnode, order };
+        let deadline = Instant::now() + ORDER_TIMEOUT;
         match self.repair.peers.call_until_stop(&self.layout.stamp, peer, request, deadline).await?
         {
             Answer::Purge(answer) => Ok(answer),

@@ -134,7 +134,8 @@ impl Repair {
         vnode: VnodeId,
         order: PurgeOrder,
     ) -> Result<PurgeAnswer, Refusal> {
-        let (at, failed) = (&layout.stamp, |_| Refusal::StoreFailed);
+        let at = &layout.stamp;
+        let failed = |_| Refusal::StoreFailed;
         Ok(PurgeAnswer::Keys(match order {
             PurgeOrder::Confirm(keys) => {
                 let confirmed = self.confirm(at, vnode, &keys).await;
@@ -213,7 +214,9 @@ impl Repair {
 
     /// Splits edits into batches whose values take about [`BYTES_AT_ONCE`] at most.
     async fn split_by_size<E>(&self, edits: Vec<(Place, E)>) -> Vec<Vec<(Place, E)>> {
-        let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut batches = Vec::new();
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         for (place, edit) in edits {
             if bytes >= BYTES_AT_ONCE {
                 batches.push(std::mem::take(&mut batch));

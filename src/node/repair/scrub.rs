@@ -236,7 +236,8 @@ impl Repair {
     /// Rechecks a suspect record under its key's lock, and repairs it. The first check took no lock, so it may have
     /// raced with a write.
     async fn recheck(self: &Arc<Self>, place: &Place) -> Result<Health, ReadError> {
-        let (replica, place) = (Arc::clone(&self.replica), place.clone());
+        let replica = Arc::clone(&self.replica);
+        let place = place.clone();
         let looking =
             async move { replica.change(&place, Look, &ChangeOptions::verifying()).await };
         match self.runtime.tasks.in_foreground(looking).await {

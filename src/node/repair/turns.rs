@@ -92,7 +92,8 @@ impl Turns {
         }
         let has_had_its_turn = |it: &Queued| it.working_since.is_some_and(|it| now > it + TURN);
         if state.queue.len() > 1 && has_had_its_turn(&state.queue[0]) {
-            (state.queue[0].due, state.queue[0].working_since) = (now, None);
+            state.queue[0].due = now;
+            state.queue[0].working_since = None;
             state.queue.rotate_left(1);
         }
         match state.queue.iter().position(|it| it.comparison == *comparison) {
@@ -125,7 +126,8 @@ impl Turns {
         if bytes == 0 {
             return;
         }
-        let (state, now) = (&mut *self.state.lock(), Instant::now());
+        let state = &mut *self.state.lock();
+        let now = Instant::now();
         *state.moved.entry(comparison.clone()).or_default() += bytes;
         if state.queue.is_empty() && self.is_large_in(state, comparison) {
             let comparison = comparison.clone();

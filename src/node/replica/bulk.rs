@@ -62,7 +62,8 @@ impl Bulk {
     }
 
     fn range(&self) -> Option<KeyRange> {
-        let (first, last) = (self.records.first()?.0.key(), self.records.last()?.0.key());
+        let first = self.records.first()?.0.key();
+        let last = self.records.last()?.0.key();
         Some(KeyRange { start: first.clone(), end: KeyRange::only(last.clone()).end })
     }
 
@@ -86,7 +87,8 @@ impl Replica {
         records: Records,
         from: &NodeId,
     ) -> Records {
-        let (mut arriving, mut others) = (Vec::with_capacity(records.len()), Records::new());
+        let mut arriving = Vec::with_capacity(records.len());
+        let mut others = Records::new();
         for (path, carried) in records {
             let place = Place::new(bulk.vnode, path);
             let suits = carried.record.len() <= LARGEST_RECORD
@@ -119,18 +121,21 @@ impl Replica {
         bulk: &mut Bulk,
         layout: &Arc<Layout>,
     ) -> (u64, Records) {
-        let (records, bytes) = (std::mem::take(&mut bulk.records), std::mem::take(&mut bulk.bytes));
+        let records = std::mem::take(&mut bulk.records);
+        let bytes = std::mem::take(&mut bulk.bytes);
         let mut bulk = Bulk { vnode: bulk.vnode, records, bytes };
         let mut present = None;
         if bytes >= self.runtime.instruments.least_file_bytes(LEAST_FILE_BYTES)
             && let Some(files) = self.prepare_files(&bulk, layout).await
         {
-            let (replica, layout) = (Arc::clone(self), Arc::clone(layout));
+            let replica = Arc::clone(self);
+            let layout = Arc::clone(layout);
             // Requests wait for the gate, so the task that closes it must not have a low priority.
             let adding = async move { (replica.add_files(&bulk, files, &layout).await, bulk) };
             (present, bulk) = self.runtime.tasks.in_foreground(adding).await;
         }
-        let (mut stored, mut left) = (0, Records::new());
+        let mut stored = 0;
+        let mut left = Records::new();
         for (place, carried, _) in bulk.records {
             match present.as_ref().is_none_or(|present| present.contains(place.key())) {
                 true => left.push((place.path, carried)),
@@ -148,7 +153,8 @@ impl Replica {
 
     async fn prepare_files(&self, bulk: &Bulk, layout: &Layout) -> Option<BulkFiles> {
         self.disk.refuse_writes().ok()?;
-        let (present, shape) = (self.present_keys(bulk).await?, Shape::of(layout.state.partitions));
+        let present = self.present_keys(bulk).await?;
+        let shape = Shape::of(layout.state.partitions);
         let mut records = Entries::with_capacity(bulk.records.len());
         let mut entries = Batch::with_capacity(bulk.records.len());
         let mut leaves = BTreeMap::new();
@@ -163,7 +169,8 @@ impl Replica {
         if records.is_empty() {
             return None;
         }
-        let (mut digests, mut dates) = (Entries::with_capacity(records.len()), Batch::default());
+        let mut digests = Entries::with_capacity(records.len());
+        let mut dates = Batch::default();
         for entry in entries.into_changes() {
             match entry {
                 BatchEntry::Put { space: Space::Trees, key, value } => digests.push((key, value)),
@@ -179,7 +186,8 @@ impl Replica {
             store.prepare_sorted(Space::Trees, digests)
         );
         let warn = |error: &_| tracing::warn!(%error, "received records are merged one by one");
-        let (records, digests) = (records.inspect_err(warn).ok()?, digests.inspect_err(warn).ok()?);
+        let records = records.inspect_err(warn).ok()?;
+        let digests = digests.inspect_err(warn).ok()?;
         Some(BulkFiles { records, digests, dates, leaves, present })
     }
 
@@ -191,11 +199,12 @@ impl Replica {
         begun: &Layout,
     ) -> Option<BTreeSet<Bytes>> {
         let BulkFiles { records, digests, dates, leaves, present } = files;
-        let (vnode, buckets, has) =
-            (bulk.vnode, bulk.buckets(), |bug| self.runtime.instruments.has(bug));
+        let vnode = bulk.vnode;
+        let buckets = bulk.buckets();
+        let has = |bug| self.runtime.instruments.has(bug);
         let _gate = self.locks.close_gate().await;
-        let (layout, purge) =
-            (self.layout.with_ring_of(begun).ok()?, self.vnodes.purge_number(vnode));
+        let layout = self.layout.with_ring_of(begun).ok()?;
+        let purge = self.vnodes.purge_number(vnode);
         let is_open = |bucket| is_plain(&layout, bucket) && layout.refuse_closed(bucket).is_ok();
         let may_add = buckets.iter().all(is_open)
             && self.vnodes.current(vnode).is_none()

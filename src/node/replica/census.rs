@@ -50,7 +50,8 @@ impl BucketSample {
 
     fn add(&mut self, stored: &Bytes, policy: Resolve, now_ms: u64) {
         let Ok((outline, _)) = Outline::decode(stored) else { return };
-        let (shown, expired_bytes) = (outline.record.at(now_ms), outline.expired_bytes(now_ms));
+        let shown = outline.record.at(now_ms);
+        let expired_bytes = outline.expired_bytes(now_ms);
         let is_live = shown.shows_value(policy);
         if is_live {
             self.count.live.keys += 1;

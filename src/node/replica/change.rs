@@ -153,7 +153,8 @@ impl Replica {
         if changing.guard.has_shared_locks(count) {
             changing.repeated = repeated(edits.iter().map(|(place, _)| place.key()).collect());
         }
-        let (mut edits, mut all) = (edits.into_iter(), Vec::with_capacity(count));
+        let mut edits = edits.into_iter();
+        let mut all = Vec::with_capacity(count);
         while let Some((key, halfway)) =
             self.change_on_fast_path(&mut edits, &mut changing, &mut all, terms)
         {
@@ -188,7 +189,8 @@ impl Replica {
         let mut pass = Pass::begin(self, &changing.guard);
         for (place, edit) in edits {
             let key = ChangingKey { place, hinted: edit.hinted().to_vec() };
-            let (place, features) = (&key.place, &pass.layout.state.features);
+            let place = &key.place;
+            let features = &pass.layout.state.features;
             let has_rows = features.feed(&place.path.bucket).is_some()
                 || !features.indexes(&place.path.bucket).is_empty();
             if has_rows
@@ -263,7 +265,8 @@ impl Replica {
         changing: &mut Changing,
         terms: &ChangeOptions,
     ) -> Result<Changed, E::Refused> {
-        let (place, layout) = (&key.place, self.layout.get().ok_or(Refusal::NotServing)?);
+        let place = &key.place;
+        let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         let known = changing.known(place);
         let is_repeated = known.is_some();
         let (stored, next) = match halfway {
@@ -419,7 +422,8 @@ impl Replica {
         }
         match earlier.map(|at| &mut changes[at]) {
             Some(queued) => {
-                (queued.change.after, queued.size.after) = (change.after, size.after);
+                queued.change.after = change.after;
+                queued.size.after = size.after;
                 queued.ends_quarantine |= ends_quarantine;
             }
             None => changes.push(Queued { place, change, ends_quarantine, size }),
@@ -454,7 +458,8 @@ impl Replica {
             self.note_failed_batch(error);
             return Err(Refusal::StoreFailed);
         }
-        let (replica, tracked) = (Arc::clone(self), self.runtime.tasks.token());
+        let replica = Arc::clone(self);
+        let tracked = self.runtime.tasks.token();
         let ending = async move {
             let outcome = match at_once {
                 Some(outcome) => outcome,
@@ -487,7 +492,8 @@ impl Replica {
             self.trees.change(changes.iter().map(|it| (&it.place, it.change)));
             for Queued { place, ends_quarantine, size, .. } in changes {
                 self.sizes.change(place, size);
-                let (before_bytes, after_bytes) = (size.before.total(), size.after.total());
+                let before_bytes = size.before.total();
+                let after_bytes = size.after.total();
                 if after_bytes < before_bytes / 2 {
                     self.disk.store.note_shrunk(before_bytes, after_bytes);
                 }

@@ -119,7 +119,8 @@ impl Disposal {
         bucket: &Bucket,
         partitions: PartitionCount,
     ) -> Result<bool, ReadError> {
-        let (mut has_emptied, mut has_damaged) = (false, false);
+        let mut has_emptied = false;
+        let mut has_damaged = false;
         let mut cursor =
             self.replica.disk.store.cursor(Space::Outlines, bucket_range(vnode, bucket));
         while let Some(entries) = cursor.next_page(LEFT_OVER).await? {

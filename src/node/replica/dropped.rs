@@ -74,7 +74,8 @@ impl Replica {
     ) -> anyhow::Result<()> {
         let ranges = self.ranges_of(bucket).await?;
         let mut left = ranges.clone();
-        let (all, mut removed) = (left.len(), 0);
+        let all = left.len();
+        let mut removed = 0;
         let limit = ScanLimit { bytes: self.runtime.instruments.page_bytes(PAGE.bytes), ..PAGE };
         while !left.is_empty() {
             progress(all - left.len(), all);
@@ -137,7 +138,8 @@ impl Replica {
         bucket: &Bucket,
         ranges: Vec<KeyRange>,
     ) -> anyhow::Result<()> {
-        let (mut vnodes, mut batch) = (Vec::new(), Batch::default());
+        let mut vnodes = Vec::new();
+        let mut batch = Batch::default();
         for range in ranges {
             let page = self.disk.store.scan(Space::Outlines, range, ScanLimit::ONE).await?;
             let Some((key, _)) = page.entries.first() else { continue };
@@ -150,7 +152,9 @@ impl Replica {
         if !self.runtime.instruments.has(PlantedBug::ActorKeptAfterRangeDrop) {
             self.vnodes.retire_for_good(&vnodes).await?;
         }
-        let (replica, layout, bucket) = (Arc::clone(self), Arc::clone(layout), bucket.clone());
+        let replica = Arc::clone(self);
+        let layout = Arc::clone(layout);
+        let bucket = bucket.clone();
         let removing = async move {
             let _removal = replica.holds.removal().context(HELD)?;
             // A step of a purge could otherwise write a record back.

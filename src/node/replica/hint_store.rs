@@ -303,7 +303,8 @@ impl HintStore {
         let origin = Hint::decode_with_origin(&kept.value).ok().and_then(|(_, origin)| origin);
         let value = Hint { since_ms, ..hint }.encode_with_origin(origin);
         let bytes = |value: &Bytes| (kept.key.len() + value.len()) as u64;
-        let (before, after) = (bytes(&kept.value), bytes(&value));
+        let before = bytes(&kept.value);
+        let after = bytes(&value);
         let mut batch = Batch::default();
         batch.put(Space::Hints, kept.key.clone(), value);
         // No fsync: if a power cut undoes this, it is done again.

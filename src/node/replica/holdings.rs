@@ -76,8 +76,8 @@ impl Replica {
 
     /// The ranges that may contain hints of a bucket: one for each target and vnode with any hints on disk.
     pub(super) async fn hint_ranges_of(&self, bucket: &Bucket) -> Result<Vec<KeyRange>, Refusal> {
-        let (mut ranges, mut cursor) =
-            (Vec::new(), self.disk.store.cursor(Space::Hints, KeyRange::all()));
+        let mut ranges = Vec::new();
+        let mut cursor = self.disk.store.cursor(Space::Hints, KeyRange::all());
         while let Some((key, _)) = cursor.next_entry().await.map_err(|_| Refusal::StoreFailed)? {
             let Ok((target, vnode, _)) = parse_hint_key(&key) else { continue };
             let KeyRange { start, end } = hints_for_vnode(target.as_ref(), vnode);
@@ -109,7 +109,8 @@ impl Replica {
 
     /// Looks through the records of a bucket until it finds a value. Returns whether there is any record.
     async fn scan_for_values(&self, bucket: &Bucket, held: &mut Holdings) -> Result<bool, Refusal> {
-        let (mut left, mut count) = (self.ranges_of(bucket).await?, 0);
+        let mut left = self.ranges_of(bucket).await?;
+        let mut count = 0;
         while !left.is_empty() && !held.has_values && count < MAX_LOOKED_AT {
             let page =
                 self.disk.store.walk(Space::Outlines, left.clone(), Order::Ascending, PAGE).await;

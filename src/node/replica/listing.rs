@@ -164,7 +164,8 @@ async fn checkpoints(
     vnode: VnodeId,
 ) -> Result<ListedPage, Refusal> {
     let range = replica.reading_of(ask, vnode, Part::Heads)?.range;
-    let (steps, now_ms) = (replica.runtime.instruments.list_steps(), replica.runtime.shared_ms());
+    let steps = replica.runtime.instruments.list_steps();
+    let now_ms = replica.runtime.shared_ms();
     let skipping = Skipping { range, order: ask.order, steps, now_ms };
     let before_key = bucket_range(vnode, &ask.bucket).start.len();
     let checkpoint = |(stored_key, sum): Skipped| {

@@ -116,7 +116,8 @@ impl Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        let (mut table, mut next) = (self.table.lock(), Vec::new());
+        let mut table = self.table.lock();
+        let mut next = Vec::new();
         for hash in &self.hashes {
             let Entry::Occupied(mut waiting) = table.entry(*hash) else { continue };
             match std::iter::from_fn(|| waiting.get_mut().pop_front()).find(|it| !it.is_closed()) {
@@ -144,8 +145,8 @@ mod tests {
         let keys = || [&b"a"[..], b"b", b"c", b"a"].into_iter();
         for is_passed_first in [false, true] {
             let first = locks.lock(b"b").now_or_never().expect("it is free");
-            let (mut second, mut third) =
-                (locks.lock_all(keys()).boxed(), locks.lock_all(keys()).boxed());
+            let mut second = locks.lock_all(keys()).boxed();
+            let mut third = locks.lock_all(keys()).boxed();
             assert!(
                 (&mut second).now_or_never().is_none() && (&mut third).now_or_never().is_none()
             );

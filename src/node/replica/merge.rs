@@ -198,7 +198,9 @@ impl Replica {
         edits: Vec<Arriving>,
         terms: &ChangeOptions,
     ) -> Merged {
-        let (mut free, mut locked, mut positions) = (Vec::new(), Vec::new(), Vec::new());
+        let mut free = Vec::new();
+        let mut locked = Vec::new();
+        let mut positions = Vec::new();
         for (position, edit) in edits.into_iter().enumerate() {
             if self.locks.is_any_locked(std::iter::once(&edit.0.key()[..])) {
                 locked.push(self.merge_with_latest(edit, terms));

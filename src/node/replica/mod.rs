@@ -143,7 +143,8 @@ impl Replica {
     /// changes.
     pub(crate) fn register_buckets(&self, layout: &Layout) {
         let before = self.registered.lock().replace(layout.stamped());
-        let (now, old) = (&layout.state.features, before.as_ref().map(|it| &it.state.features));
+        let now = &layout.state.features;
+        let old = before.as_ref().map(|it| &it.state.features);
         for bucket in layout.changed_buckets(before.as_ref()).iter() {
             self.feeds.register(bucket, now, old);
             self.indexes.register(bucket, now, old);

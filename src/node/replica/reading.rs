@@ -118,7 +118,8 @@ impl Replica {
         patience: Option<Duration>,
         mut take: impl FnMut(usize, Option<Bytes>, PurgeNumber) -> bool,
     ) -> Vec<usize> {
-        let (findings, vnodes) = (self.vnodes.findings(), self.vnodes.view());
+        let findings = self.vnodes.findings();
+        let vnodes = self.vnodes.view();
         let has_quarantine = self.quarantine.count() > 0;
         let counts = |place: &Place| {
             self.is_whole_in(&vnodes, place.vnode)
@@ -127,7 +128,8 @@ impl Replica {
         // Vnodes may have been dropped, or records found damaged, while they were read.
         let still_counts =
             || self.refuse_if_found_since(findings).and(self.layout.refuse_stale(at)).is_ok();
-        let (mut keys, mut misses) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut misses = Vec::new();
         let mut until = None;
         // The misses are read together. A whole record also serves those that need only an outline.
         let mut space_of_misses = Space::Outlines;
@@ -262,7 +264,8 @@ impl Replica {
             }
             Unreadable::Corrupt => {
                 self.vnodes.note_finding();
-                let (replica, place) = (Arc::clone(self), place.clone());
+                let replica = Arc::clone(self);
+                let place = place.clone();
                 self.runtime.tasks.spawn(async move { replica.drop_if_corrupt(&place).await });
                 Refusal::Quarantined
             }

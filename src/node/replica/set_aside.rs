@@ -30,7 +30,8 @@ impl Replica {
     pub(crate) async fn set_aside(&self, layout: &Layout, bucket: &Bucket) -> anyhow::Result<()> {
         let features = &layout.state.features;
         let Some(past) = features.unasked_since(bucket, self.last_drop()) else { return Ok(()) };
-        let (settings, store) = (&self.runtime.settings, &self.disk.store);
+        let settings = &self.runtime.settings;
+        let store = &self.disk.store;
         let number = features.drops().last_of(bucket).unwrap_or_default();
         let name = format!("{NAME_PREFIX}{bucket}-{}-{number}{NAME_SUFFIX}", settings.id);
         // An earlier start has written the file, and may have removed some of the records since.

@@ -198,7 +198,8 @@ impl Replica {
                 Ok(staged)
             }
             Next::Quarantine => {
-                let (record, tree_entry) = (Box::default(), TreeEntry::Absent);
+                let record = Box::default();
+                let tree_entry = TreeEntry::Absent;
                 Ok(Staged::keeping(Stored {
                     record,
                     tree_entry,

@@ -200,7 +200,8 @@ fn check_of(key: &[u8], digest: u64, after_drop: u64) -> u64 {
 impl TreeEntryChange {
     /// The value to XOR into the hash of the key's leaf; 0 if the digest is unchanged.
     pub(crate) fn of_leaf(self, place: &Place) -> u64 {
-        let (before, after) = (self.before.in_tree(), self.after.in_tree());
+        let before = self.before.in_tree();
+        let after = self.after.in_tree();
         if before == after { 0 } else { change_hash(place.path_bytes(), before, after) }
     }
 }

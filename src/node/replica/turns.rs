@@ -105,8 +105,9 @@ impl Turns {
         paths: impl IntoIterator<Item = &'a KeyPath>,
         writer: &RequestId,
     ) -> Vec<bool> {
-        let (writer, now, mut keys) =
-            (Writer::Remote(writer.clone()), Instant::now(), self.keys.lock());
+        let writer = Writer::Remote(writer.clone());
+        let now = Instant::now();
+        let mut keys = self.keys.lock();
         paths.into_iter().map(|path| keys.take_if_free(path, &writer, now)).collect()
     }
 
@@ -359,7 +360,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn writers_take_turns_in_the_order_in_which_they_came() {
-        let (turns, key) = (Turns::default(), key("k"));
+        let turns = Turns::default();
+        let key = key("k");
         let late = Instant::now() + 10 * LONGEST;
         let first = turns.take_own(&key, Round, late).await.expect("nobody else is there");
         assert!(!turns.take_free([&key], &writer(9))[0]);
@@ -380,8 +382,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_late_round_overtakes_after_one_other_write_and_refuses_only_late_ones() {
-        let (turns, key) = (Turns::default(), key("k"));
-        let (soon, late) = (Instant::now() + LONGEST, Instant::now() + 10 * LONGEST);
+        let turns = Turns::default();
+        let key = key("k");
+        let soon = Instant::now() + LONGEST;
+        let late = Instant::now() + 10 * LONGEST;
         assert!(turns.take_free([&key], &writer(0))[0]);
         let writers = [1, 2, 3, 4].map(writer);
         let mut waits = [(0, Alone, late), (1, Alone, soon), (2, Alone, late), (3, Round, late)]
@@ -399,7 +403,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_read_repair_of_the_same_request_does_not_end_an_own_turn() {
-        let (turns, key) = (Turns::default(), key("k"));
+        let turns = Turns::default();
+        let key = key("k");
         let own = turns.take_own_free([&key]).remove(0).expect("nobody else is there");
         turns.end([&key], Some(&writer(1)));
         assert!(!turns.take_free([&key], &writer(2))[0]);
@@ -409,7 +414,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_writer_that_gives_up_ends_no_other_turn() {
-        let (turns, key) = (Turns::default(), key("k"));
+        let turns = Turns::default();
+        let key = key("k");
         let _own = turns.take_own_free([&key]);
         let hasty = turns.take_own(&key, Alone, Instant::now() + LONGEST / 2).await;
         assert_eq!(hasty.err(), Some(NoTurn::TimedOut));
@@ -418,7 +424,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_lost_writer_blocks_others_only_briefly() {
-        let (turns, key) = (Turns::default(), key("k"));
+        let turns = Turns::default();
+        let key = key("k");
         let begun = Instant::now();
         let late = begun + 10 * LONGEST;
         assert!(turns.take(&key, &writer(1), Round, late).await.is_ok());
@@ -434,7 +441,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn lost_writers_get_no_other_write_refused() {
-        let (turns, key) = (Turns::default(), key("k"));
+        let turns = Turns::default();
+        let key = key("k");
         let until = Instant::now() + LONGEST * 5 / 2;
         assert!(turns.take_free([&key], &writer(0))[0]);
         let write = async |(number, kind)| {

@@ -47,7 +47,8 @@ pub(crate) struct Uncompared {
 
 impl Default for Uncompared {
     fn default() -> Self {
-        let (since, fetcher) = (OnceLock::new(), OnceLock::new());
+        let since = OnceLock::new();
+        let fetcher = OnceLock::new();
         Self { is_any: AtomicBool::new(false), left: Watched::new(BTreeMap::new()), since, fetcher }
     }
 }

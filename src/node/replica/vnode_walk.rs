@@ -44,7 +44,8 @@ impl VnodeWalk {
             }
             None => next,
         };
-        (self.next, self.is_in_wanted) = (next.clone().unwrap_or_default(), skipped.is_none());
+        self.next = next.clone().unwrap_or_default();
+        self.is_in_wanted = skipped.is_none();
         Ok(Page { entries, next })
     }
 }

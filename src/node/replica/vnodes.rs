@@ -158,7 +158,8 @@ impl VnodesView {
 impl Vnodes {
     /// Loads the metadata. Actors from before the present era count as retired.
     pub(crate) async fn load(runtime: &Runtime, disk: &Arc<Disk>) -> Result<Self, DirectoryError> {
-        let (boot, era) = (runtime.opened.boot.this.number, runtime.opened.actor_era);
+        let boot = runtime.opened.boot.this.number;
+        let era = runtime.opened.actor_era;
         let mut metas = HashMap::default();
         for (key, value) in disk.directory().all(Space::Vnodes).await? {
             let vnode = parse_vnode_key(&key).ok_or(frame::FrameError::Malformed)?;
@@ -205,7 +206,8 @@ impl Vnodes {
         self.with(|metas| {
             for (vnode, Meta { actor, .. }) in drawn {
                 let meta = metas.entry(vnode).or_default();
-                (meta.actor, meta.floor) = (actor, 0);
+                meta.actor = actor;
+                meta.floor = 0;
             }
         });
         Ok(())

@@ -123,13 +123,15 @@ impl Clients {
 
     /// Records how long new foreground work has waited. A single long wait counts little.
     pub(super) fn note_wait(&self, wait: Duration) {
-        let (mut strain, wait) = (self.strain.lock(), wait.min(2 * CROWDED));
+        let mut strain = self.strain.lock();
+        let wait = wait.min(2 * CROWDED);
         strain.wait = Some((strain.wait.unwrap_or(wait) * (WAITS - 1) + wait) / WAITS);
     }
 
     /// The strain to report to a peer that does background work. `None` if no client was served lately.
     pub(crate) fn report(&self) -> Option<f64> {
-        let (own, begun) = (self.own_strain(), self.begun());
+        let own = self.own_strain();
+        let begun = self.begun();
         let last_report = &mut self.strain.lock().last_report;
         if last_report.0 != begun {
             *last_report = (begun, Some(Instant::now()));
@@ -186,11 +188,14 @@ impl Drop for Serving<'_> {
 impl Strain {
     /// Updates the strain from the latencies, once the current measurement window has ended.
     fn update_strain(&mut self, latencies: &Latencies) {
-        let (now, count) = (Instant::now(), latencies.count.load(Relaxed));
+        let now = Instant::now();
+        let count = latencies.count.load(Relaxed);
         let Some((begun, before)) = self.window.filter(|(at, _)| now - *at < FORGOTTEN_AFTER)
         else {
-            (self.window, self.usual) = (Some((now, count)), latencies.typical_p99(count));
-            (self.of_latency, self.resting_since) = (0.0, None);
+            self.window = Some((now, count));
+            self.usual = latencies.typical_p99(count);
+            self.of_latency = 0.0;
+            self.resting_since = None;
             return;
         };
         if now - begun < if count - before < WINDOW_REQUESTS { 10 * WINDOW } else { WINDOW } {

@@ -609,7 +609,8 @@ impl Instruments {
 
     /// Lets the other tasks run, so that their requests can join a bundle.
     pub(crate) fn let_others_run(&self) -> impl Future<Output = ()> + use<> {
-        let (pause, is_long) = (self.gathers_for, self.gathers_long());
+        let pause = self.gathers_for;
+        let is_long = self.gathers_long();
         async move {
             match is_long {
                 true => Box::pin(tokio::time::sleep(pause)).await,

@@ -124,7 +124,8 @@ impl Runtime {
 
 /// Interpolates geometrically between the largest size, at strain 0, and the smallest, at strain 1.
 fn size_at(strain: f64, sizes: RangeInclusive<usize>) -> usize {
-    let (least, most) = (*sizes.start() as f64, *sizes.end() as f64);
+    let least = *sizes.start() as f64;
+    let most = *sizes.end() as f64;
     (most * (least / most).powf(strain)).round() as usize
 }
 

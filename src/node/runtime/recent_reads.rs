@@ -61,7 +61,8 @@ mod tests {
 
     #[test]
     fn a_proof_holds_up_to_the_bound_and_an_older_one_does_not_replace_it() {
-        let (reads, ms) = (RecentReads::default(), Duration::from_millis);
+        let reads = RecentReads::default();
+        let ms = Duration::from_millis;
         reads.remember(1, ReadProof { result: "later", begun: ms(5) });
         reads.remember(1, ReadProof { result: "earlier", begun: ms(4) });
         assert_eq!(reads.within(1, 10, ms(5)), Some(("later", 1)));

@@ -106,7 +106,8 @@ impl Estimate {
         let now = (Instant::now(), done);
         let (since, before) = *self.first.get_or_insert(now);
         let (until, _) = *self.last.insert(self.last.filter(|it| it.1 == done).unwrap_or(now));
-        let (took, advanced) = (until - since, done.saturating_sub(before));
+        let took = until - since;
+        let advanced = done.saturating_sub(before);
         let left = took.as_secs_f64() / advanced as f64 * total.saturating_sub(done) as f64;
         let is_known = 100 * advanced >= total || took >= ENOUGH_FOR_AN_ESTIMATE;
         // Work that stands still for longer than it has advanced has lost its pace.
@@ -121,7 +122,8 @@ impl Estimate {
 
 impl Report {
     fn new(name: &'static str) -> Self {
-        let (outcome, since) = (Some(RoundOutcome::Done), Instant::now());
+        let outcome = Some(RoundOutcome::Done);
+        let since = Instant::now();
         Self(Arc::new(Mutex::new(Status {
             name,
             outcome,
@@ -145,13 +147,17 @@ impl Report {
 
     fn begin(&self) {
         let mut status = self.0.lock();
-        (status.outcome, status.since, status.at) = (None, Instant::now(), None);
+        status.outcome = None;
+        status.since = Instant::now();
+        status.at = None;
         status.estimate = Estimate::default();
     }
 
     fn end(&self, outcome: RoundOutcome) {
         let mut status = self.0.lock();
-        (status.outcome, status.since, status.at) = (Some(outcome), Instant::now(), None);
+        status.outcome = Some(outcome);
+        status.since = Instant::now();
+        status.at = None;
     }
 
     fn view(&self) -> TaskView {
@@ -201,7 +207,8 @@ impl RunningReport {
     /// Reports what the work is doing, and that it no longer waits.
     pub(crate) fn run_at(&self, text: String) {
         let mut status = self.report.0.lock();
-        (status.outcome, status.at) = (None, Some(text));
+        status.outcome = None;
+        status.at = Some(text);
     }
 
     /// Reports what the work waits for. Its time goes on counting.

@@ -148,7 +148,8 @@ impl Tally {
             both.add(of(&recent.before)).expect("both have the same bounds");
             both
         };
-        let (reads, writes) = (both(|period| &period.reads), both(|period| &period.writes));
+        let reads = both(|period| &period.reads);
+        let writes = both(|period| &period.writes);
         let refused = recent.now.refused + recent.before.refused;
         let taken = reads.len() + writes.len();
         let below = |all: &Histogram<u32>, share: f64| {

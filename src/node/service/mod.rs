@@ -171,7 +171,8 @@ impl Service for Arc<Node> {
     }
 
     fn tasks(&self) -> TasksView {
-        let (node, tasks) = (self.runtime.settings.id.clone(), self.runtime.reports.view());
+        let node = self.runtime.settings.id.clone();
+        let tasks = self.runtime.reports.view();
         TasksView { node, tasks }
     }
 

@@ -35,7 +35,8 @@ impl Sharing {
         let ask = ReplicationAsk::Describe { count: true };
         let asked = self.ask_in_time(layout, bucket, (name, features.sites().named(name)?), ask);
         let (theirs, count) = tokio::join!(asked, self.count(layout, bucket));
-        let (theirs, has_exchanged) = (theirs?, Some(features.has_exchanged(bucket)));
+        let theirs = theirs?;
+        let has_exchanged = Some(features.has_exchanged(bucket));
         let here =
             Holdings { count, has_exchanged, names_sites: features.sites().is_shared(bucket) };
         let there = Holdings {
@@ -50,7 +51,8 @@ impl Sharing {
     pub(super) async fn count(&self, layout: &Layout, bucket: &Bucket) -> Option<KeyCount> {
         let counted = timeout(LOCAL_TIMEOUT, count_keys(&self.parts.peers, layout)).await;
         let keys = counted.ok()?.ok()?.get(bucket).map_or(0, |count| count.live.keys);
-        let (terms, at) = (self.record_terms(layout), CopyPoint::default());
+        let terms = self.record_terms(layout);
+        let at = CopyPoint::default();
         let listed =
             self.coordinator.list_digests(layout, &terms, (bucket, Level::Quorum), at, SAMPLE_KEYS);
         let sample = listed.await.ok()?.0.into_iter();
@@ -97,7 +99,8 @@ impl Holdings {
 
 /// Says what each site holds, and how to make the cheaper one new.
 fn advice(bucket: &Bucket, name: &SiteName, here: Holdings, there: Holdings) -> String {
-    let (this, other) = ((here, "here"), (there, &*format!("at {name}")));
+    let this = (here, "here");
+    let other = (there, &*format!("at {name}"));
     let steps = match (here.price(), there.price()) {
         (None, None) if there.has_exchanged.is_none() => {
             format!("If {name} has never shared it: {}", steps(bucket, other, this))
@@ -156,8 +159,8 @@ mod tests {
             has_exchanged: Some(has_exchanged),
             names_sites: false,
         });
-        let (bucket, name) =
-            (Bucket::new("b").expect("valid"), SiteName::new("nyc").expect("valid"));
+        let bucket = Bucket::new("b").expect("valid");
+        let name = SiteName::new("nyc").expect("valid");
         advice(&bucket, &name, here, there)
     }
 

@@ -41,8 +41,10 @@ impl Sharing {
         (id, site): (&PullId, &Site),
         ask: ReplicationAsk,
     ) -> Result<ReplicationResponse, SiteFailure> {
-        let (clock, links) = (&self.parts.runtime.clock, &self.links);
-        let (sent_ms, sent_at) = (self.parts.runtime.agreed_ms(), clock.steady());
+        let clock = &self.parts.runtime.clock;
+        let links = &self.links;
+        let sent_ms = self.parts.runtime.agreed_ms();
+        let sent_at = clock.steady();
         let is_fetch = matches!(ask, ReplicationAsk::Records { .. });
         let outcome = links.ask(layout, site, &id.bucket, ask).await;
         let response = match &outcome {
@@ -74,7 +76,8 @@ impl Sharing {
                 response.now_ms.map(|ms| ahead_ms(ms, sent_ms, self.parts.runtime.agreed_ms()));
             // If the other site has ended the sharing, its last report still says which writes it has.
             if let Some(pull) = &response.pull {
-                let (before, taken) = (link.reverse.take(), clock.steady().saturating_sub(sent_at));
+                let before = link.reverse.take();
+                let taken = clock.steady().saturating_sub(sent_at);
                 link.reverse = Some(reverse_note(before.unwrap_or_default(), pull, taken));
             }
         });

@@ -33,10 +33,12 @@ impl Sharing {
     pub(super) async fn heal(self: Arc<Self>, places: Vec<Place>) {
         for place in places {
             let Ok(layout) = self.parts.layout.serving() else { return };
-            let (links, bucket) = (&self.links, &place.path.bucket);
+            let links = &self.links;
+            let bucket = &place.path.bucket;
             let pulls = links.pulls_of(&layout, bucket);
             for pull in pulls.iter().filter(|pull| links.notes.link(&pull.id).is_reached()) {
-                let (key, site) = (&place.path, pull.name);
+                let key = &place.path;
+                let site = pull.name;
                 match self.heal_from(&layout, pull, &place).await {
                     Ok(()) => {
                         tracing::info!(?key, %site, "a damaged record was replaced by another site's");
@@ -57,7 +59,8 @@ impl Sharing {
         pull: &Pull<'_>,
         place: &Place,
     ) -> anyhow::Result<()> {
-        let (replica, mut numbers) = (&self.parts.replica, BTreeMap::new());
+        let replica = &self.parts.replica;
+        let mut numbers = BTreeMap::new();
         let lost = replica.lost_record(place).await;
         self.coordinator.note_purge_numbers(
             layout,
@@ -91,7 +94,9 @@ impl Sharing {
 
 /// Whether a position lies behind the lost record's entry in this node's change list.
 fn has_passed(layout: &Layout, place: &Place, lost: LostRecord, position: &str) -> bool {
-    let (state, bucket, (era, text)) = (&layout.state, &place.path.bucket, split_era(position));
+    let state = &layout.state;
+    let bucket = &place.path.bucket;
+    let (era, text) = split_era(position);
     let (Ok(position), Some(listed)) = (FeedPosition::open(text, bucket, b""), lost.listed) else {
         return false;
     };

@@ -51,7 +51,8 @@ impl Sharing {
             .urls
             .iter()
             .map(|url| timeout(IDENTIFY_TIMEOUT, transport.identify(address, url)));
-        let (mut found, mut failures) = (Vec::<SiteIdentity>::new(), Vec::new());
+        let mut found = Vec::<SiteIdentity>::new();
+        let mut failures = Vec::new();
         for (outcome, url) in join_all(asked).await.into_iter().zip(&address.urls) {
             match outcome {
                 Ok(Ok(identity)) => found.push(identity),

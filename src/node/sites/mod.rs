@@ -88,7 +88,8 @@ impl Sharing {
     }
 
     pub(crate) fn start(self: &Arc<Self>) {
-        let (runtime, sharing) = (&self.parts.runtime, Arc::downgrade(self));
+        let runtime = &self.parts.runtime;
+        let sharing = Arc::downgrade(self);
         runtime
             .metrics
             .register_samples(move || sharing.upgrade().map(|it| it.samples()).unwrap_or_default());

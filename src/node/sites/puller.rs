@@ -90,8 +90,10 @@ impl Puller {
 
     /// Makes one step in one epoch, and notes the outcome.
     async fn attempt(&mut self, layout: &Layout, site: &Site) {
-        let (sharing, id) = (Arc::clone(&self.sharing), self.id.clone());
-        let (links, asked_at) = (&sharing.links, sharing.parts.runtime.clock.steady());
+        let sharing = Arc::clone(&self.sharing);
+        let id = self.id.clone();
+        let links = &sharing.links;
+        let asked_at = sharing.parts.runtime.clock.steady();
         let note = links.notes.get(&id);
         let outcome = if links.rollback.is_halted(layout) {
             // Stay in contact, so that the status can tell whether a rejoin is safe.
@@ -140,9 +142,10 @@ impl Puller {
         note: &PullNote,
         asked_at: Duration,
     ) -> Result<PullNote, PullTrouble> {
-        let (sharing, id) = (Arc::clone(&self.sharing), self.id.clone());
-        let (notes, failing) =
-            (&sharing.links.notes, |why| note.clone().after_failure(PullTrouble::Failing(why)));
+        let sharing = Arc::clone(&self.sharing);
+        let id = self.id.clone();
+        let notes = &sharing.links.notes;
+        let failing = |why| note.clone().after_failure(PullTrouble::Failing(why));
         let ahead = notes.link(&id).ahead;
         if let (Some(ahead), Some((why, retry_at))) = (&ahead, self.gap.clone())
             && Instant::now() < retry_at
@@ -171,8 +174,9 @@ impl Puller {
             notes.change_link(&id, |link| link.ahead = Some(ahead.unwrap_or(page.next)));
             return Ok(failing(why));
         }
-        let (era, sent_ms, next) =
-            (split_era(&page.next).0, page.sent_ms, note.clone().after_page(page));
+        let era = split_era(&page.next).0;
+        let sent_ms = page.sent_ms;
+        let next = note.clone().after_page(page);
         let gained_ms = next.behind_ms.filter(|ms| *ms == 0 || Some(*ms) != note.behind_ms);
         notes.change_link(&id, |link| {
             link.ahead = None;
@@ -233,7 +237,9 @@ impl Puller {
             );
             return Err(PullTrouble::Failing(why));
         }
-        let (mut numbers, mut refetches, mut gap) = (BTreeMap::new(), 0, None);
+        let mut numbers = BTreeMap::new();
+        let mut refetches = 0;
+        let mut gap = None;
         while !lacking.is_empty() && (gap.is_none() || at_gap == AtGap::Skip) {
             let asked = &lacking[..lacking.len().min(self.fetch_size)];
             // Record the purge numbers before the fetch. If a purge happens during it, the merge then rejects the

@@ -39,12 +39,15 @@ impl Sharing {
         (paths, level): (&[KeyPath], Level),
         is_wanted: impl Fn(&Record) -> bool,
     ) -> RecordRun {
-        let (terms, budget) = (self.record_terms(layout), &self.parts.runtime.memory.clients);
+        let terms = self.record_terms(layout);
+        let budget = &self.parts.runtime.memory.clients;
         let with_replicas = |path: &KeyPath| match level {
             Level::All => (path.clone(), Places::first(layout.replica_set(path).n())),
             _ => (path.clone(), Places::default()),
         };
-        let (mut run, mut bytes, mut largest) = (RecordRun::default(), 0, 1);
+        let mut run = RecordRun::default();
+        let mut bytes = 0;
+        let mut largest = 1;
         while run.records.len() < paths.len() && bytes < RUN_BYTES {
             let done = run.records.len();
             let step = (STEP_GROWTH * done).min(RUN_BYTES / largest).max(1);
@@ -59,7 +62,8 @@ impl Sharing {
                 };
                 let stored = is_wanted(&record).then(|| budget.count(record.to_stored_bytes()));
                 let length = stored.as_ref().map_or(0, Bytes::len);
-                (bytes, largest) = (bytes + length, largest.max(length));
+                bytes += length;
+                largest = largest.max(length);
                 run.records.push(stored);
             }
         }
@@ -69,7 +73,8 @@ impl Sharing {
     /// Fails unless half of the voters are still in this epoch. Call this between a fetch and its merge. Otherwise a
     /// node that is cut off could keep pulling a bucket that is no longer shared.
     pub(super) async fn confirm_epoch(&self, layout: &Layout) -> Result<(), PullTrouble> {
-        let (peers, deadline) = (&self.parts.peers, Instant::now() + LOCAL_TIMEOUT);
+        let peers = &self.parts.peers;
+        let deadline = Instant::now() + LOCAL_TIMEOUT;
         let mut confirmations = FuturesUnordered::new();
         for peer in layout.state.voters().filter_map(|voter| layout.peer(&voter.id)) {
             // A node in a later epoch refuses the request.

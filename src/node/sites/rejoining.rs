@@ -34,7 +34,8 @@ struct Testimony {
 impl Sharing {
     /// Ends a halt. It also works if no rollback was noticed, for an operator who knows of one.
     pub(crate) async fn rejoin(&self) -> Result<(), TopologyError> {
-        let (layout, links) = (self.parts.layout.serving()?, &self.links);
+        let layout = self.parts.layout.serving()?;
+        let links = &self.links;
         if !links.rollback.is_halted(&layout) {
             self.refuse_copy()?;
         }
@@ -70,10 +71,12 @@ impl Sharing {
         layout: &Layout,
         pulls: &[Pull<'_>],
     ) -> Result<(), PullTrouble> {
-        let (id, era) = (&pulls[0].id, layout.state.features.site_history().era);
+        let id = &pulls[0].id;
+        let era = layout.state.features.site_history().era;
         let resumed = self.links.notes.link(id).rejoin.filter(|(of, _)| *of == era);
         let at = resumed.and_then(|(_, point)| CopyPoint::parse(&point));
-        let (mut sharing, mut may_have_purged) = (Vec::new(), false);
+        let mut sharing = Vec::new();
+        let mut may_have_purged = false;
         for pull in pulls {
             // A site that does not name this one has purged nothing with it.
             let response = self.check(layout, pull, DESCRIBE).await?;
@@ -85,8 +88,8 @@ impl Sharing {
             if at.is_none() {
                 self.refuse_hints(layout).await?;
             }
-            let (terms, limit) =
-                (self.record_terms(layout), self.parts.runtime.instruments.site_page(MOST_KEYS));
+            let terms = self.record_terms(layout);
+            let limit = self.parts.runtime.instruments.site_page(MOST_KEYS);
             let listed = self.coordinator.list_digests(
                 layout,
                 &terms,
@@ -166,7 +169,8 @@ impl Sharing {
         if let Some(error) = error.filter(|_| own.is_empty()) {
             return Err(needs_all_nodes(error));
         }
-        let (mut count, mut responses) = (own.len(), Vec::new());
+        let mut count = own.len();
+        let mut responses = Vec::new();
         for pull in pulls {
             let keys64 = paths[..count].iter().map(|path| Base64Key(path.key.clone())).collect();
             let response = self.check(layout, pull, ReplicationAsk::Records { keys64 }).await?;
@@ -246,7 +250,8 @@ impl Sharing {
     /// sites. `None` if it may have lost records since.
     pub(super) fn caught_up_ms(&self, layout: &Layout, id: &PullId, era: u64) -> Option<u64> {
         self.proved_note(id).behind_ms?;
-        let (notes, now_ms) = (&self.links.notes, self.parts.runtime.agreed_ms());
+        let notes = &self.links.notes;
+        let now_ms = self.parts.runtime.agreed_ms();
         // A clock may have been wrong then, or may have jumped since. So date each catch-up in both ways.
         let dates = self.links.pulls_of(layout, &id.bucket).into_iter().flat_map(|pull| {
             let by_age = notes.get(&pull.id).behind_ms.map(|ms| now_ms.saturating_sub(ms));

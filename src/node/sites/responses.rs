@@ -47,8 +47,8 @@ impl Sharing {
             self.topology.note_exchange(&bucket).await?;
             layout = self.admit(&bucket, &request).await?;
         }
-        let (sites, documents) =
-            (sites_of(&layout, &bucket), layout.state.features.has_documents(&bucket));
+        let sites = sites_of(&layout, &bucket);
+        let documents = layout.state.features.has_documents(&bucket);
         let mut response = ReplicationResponse { sites, documents, ..<_>::default() };
         if let Some(id) = self.links.pull_of(&layout, &bucket, request.from.0) {
             self.report_pull(&layout, &id, &request, &mut response).await?;
@@ -91,7 +91,8 @@ impl Sharing {
         bucket: &Bucket,
         request: &ReplicationRequest,
     ) -> Result<Arc<Layout>, TopologyError> {
-        let (layout, links) = (self.parts.layout.serving()?, &self.links);
+        let layout = self.parts.layout.serving()?;
+        let links = &self.links;
         check_request(&layout, bucket, request)?;
         if links.pull_of(&layout, bucket, request.from.0).is_some() {
             links.rollback.check(&layout, bucket, request.seen.as_deref()).await;
@@ -134,7 +135,8 @@ impl Sharing {
             response.is_restored = self.links.rollback.is_halted(layout)
                 || self.links.is_rejoining(layout, &id.bucket);
         }
-        (response.seen, response.pull) = (self.links.seen(id), Some(self.pull_for_site(id)));
+        response.seen = self.links.seen(id);
+        response.pull = Some(self.pull_for_site(id));
         Ok(())
     }
 
@@ -218,8 +220,8 @@ impl Sharing {
             return held;
         }
         // Before the first copy from another site has ended, a key may be absent only because it has not arrived yet.
-        let (confirms_absence, absent) =
-            (all_notes(|note| note.behind_ms.is_some()), Record::absent().digest());
+        let confirms_absence = all_notes(|note| note.behind_ms.is_some());
+        let absent = Record::absent().digest();
         let mut by_vnode: BTreeMap<VnodeId, (Vec<usize>, Vec<_>)> = BTreeMap::new();
         for (index, ExpectedRecord { key64, digests: [before, after] }) in keys.iter().enumerate() {
             let path = path_of(bucket, key64);
@@ -245,11 +247,10 @@ impl Sharing {
         vnode: VnodeId,
         expected: Vec<(KeyPath, [u64; 2])>,
     ) -> Vec<bool> {
-        let (set, count) = (layout.replicas_of(vnode), expected.len());
-        let (request, deadline) = (
-            Request::Purge { vnode, order: PurgeOrder::Holds(expected) },
-            Instant::now() + LOCAL_TIMEOUT,
-        );
+        let set = layout.replicas_of(vnode);
+        let count = expected.len();
+        let request = Request::Purge { vnode, order: PurgeOrder::Holds(expected) };
+        let deadline = Instant::now() + LOCAL_TIMEOUT;
         let live: Vec<&Arc<Peer>> = set.peers.iter().filter(|peer| layout.is_up(peer)).collect();
         let asked = live.into_iter().map(|peer| {
             self.parts.peers.call_until_stop(&layout.stamp, peer, request.clone(), deadline)
@@ -288,7 +289,9 @@ fn check_request(
     bucket: &Bucket,
     request: &ReplicationRequest,
 ) -> Result<(), TopologyError> {
-    let (state, from, to) = (&layout.state, request.from.0, request.to.0);
+    let state = &layout.state;
+    let from = request.from.0;
+    let to = request.to.0;
     if to != state.cluster {
         let why = format!(
             "this is cluster {}, not {to}; correct the site's URLs, or remove the site if it was replaced",

@@ -43,7 +43,8 @@ impl FetchCounts {
 impl Sharing {
     pub(crate) fn view(&self) -> Result<SitesView, OperationError> {
         let layout = self.parts.layout.serving()?;
-        let (pulls, mut sites) = (self.links.pulls(&layout), BTreeMap::new());
+        let pulls = self.links.pulls(&layout);
+        let mut sites = BTreeMap::new();
         for (name, site) in layout.state.features.sites().all() {
             let own = pulls.iter().filter(|pull| pull.name == name);
             let view =
@@ -66,7 +67,8 @@ impl Sharing {
     }
 
     fn pull_view(&self, layout: &Layout, id: &PullId) -> PullView {
-        let (note, link) = (self.proved_note(id), self.links.notes.link(id));
+        let note = self.proved_note(id);
+        let link = self.links.notes.link(id);
         let (state, error) = state_of(&note);
         let rolled_back = match link.contact {
             _ if self.links.rollback.is_halted(layout) => Some(RolledBack::Here),
@@ -99,7 +101,8 @@ impl Sharing {
     }
 
     fn samples_of(&self, layout: &Layout, pull: &Pull<'_>) -> Vec<Sample> {
-        let (view, fetched) = (self.pull_view(layout, &pull.id), self.fetched.of(&pull.id));
+        let view = self.pull_view(layout, &pull.id);
+        let fetched = self.fetched.of(&pull.id);
         let label = |sample: Sample| {
             sample
                 .with_label("site", pull.name.as_str())

@@ -55,7 +55,8 @@ impl Recurring for SiteUpkeep {
         let Some(layout) = sharing.parts.layout.get() else { return RoundOutcome::Done };
         let pulls: BTreeSet<PullId> =
             sharing.links.pulls(&layout).into_iter().map(|pull| pull.id).collect();
-        (self.seen, self.has_pulls) = (Some(Arc::clone(&layout)), !pulls.is_empty());
+        self.seen = Some(Arc::clone(&layout));
+        self.has_pulls = !pulls.is_empty();
         let notes = &sharing.links.notes;
         notes.retain(&pulls);
         if !self.has_pulls {

@@ -19,7 +19,8 @@ async fn set_up(
     patch: Json,
     accepts_loss: bool,
 ) -> Result<(), TopologyError> {
-    let (node, bucket) = (&world.member(1).node, path(name, "k").bucket);
+    let node = &world.member(1).node;
+    let bucket = path(name, "k").bucket;
     let patch = serde_json::from_value(patch).unwrap();
     match accepts_loss {
         true => node.set_up_bucket(bucket, patch, false).await.map(drop),
@@ -122,7 +123,8 @@ async fn with_consent_the_absent_node_removes_its_keys_before_it_serves() {
 
 #[tokio::test(start_paused = true)]
 async fn a_quorum_write_that_only_the_absent_node_still_has_is_set_aside() {
-    let (mut world, key) = (World::new(3).started().await, path("b", "k"));
+    let mut world = World::new(3).started().await;
+    let key = path("b", "k");
     world.settle().await;
     world.crash(2);
     let copy = world.member(1).store.crash();
@@ -338,7 +340,8 @@ async fn consent_does_not_cover_a_bucket_with_keys() {
 #[tokio::test(start_paused = true)]
 async fn consent_does_not_cover_a_quorum_write_that_a_restored_replica_has_forgotten() {
     let world = World::new(5).configure(|settings| settings.hints.max_bytes = 0);
-    let (mut world, key) = (world.started().await, path("b", "k"));
+    let mut world = world.started().await;
+    let key = path("b", "k");
     world.settle().await;
     let replicas = world.member(1).node.place_of(&key).unwrap().1;
     let mut replicas = (1..=5).filter(|i| replicas.contains(&id(*i)));
@@ -362,7 +365,8 @@ async fn consent_does_not_cover_a_quorum_write_that_a_restored_replica_has_forgo
 
 #[tokio::test(start_paused = true)]
 async fn a_bucket_that_was_left_closed_opens_while_other_buckets_are_created() {
-    let (world, key) = (World::new(3).started().await, path("b", "k"));
+    let world = World::new(3).started().await;
+    let key = path("b", "k");
     world.settle().await;
     let register = &world.member(2).node.cluster.register;
     register.propose(|state| closed(state, &key.bucket)).await.unwrap();

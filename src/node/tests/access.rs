@@ -84,7 +84,8 @@ fn identify(world: &World, i: usize, token: &BearerToken) -> Result<String, Call
 
 #[tokio::test(start_paused = true)]
 async fn admin_tokens_are_shared_with_the_feature_level_without_an_extra_epoch() {
-    let (with, without) = (guarded(3).started().await, World::new(3).started().await);
+    let with = guarded(3).started().await;
+    let without = World::new(3).started().await;
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(with.state(1).epoch, without.state(1).epoch);
     assert_eq!(without.state(1).features.tokens().iter().count(), 0);

@@ -78,7 +78,8 @@ async fn a_node_gets_its_hints_while_the_new_target_of_some_is_down() {
     world.crash(2);
     world.settle().await;
     let node = &world.member(1).node;
-    let (mut theirs, mut moved) = (Vec::new(), 0);
+    let mut theirs = Vec::new();
+    let mut moved = 0;
     for key in keys(60) {
         let (vnode, holders) = node.place_of(&key).expect("it serves");
         if holders == [id(1)] {
@@ -127,8 +128,8 @@ async fn hints_for_a_node_that_has_left_are_not_sent_again_and_again_while_a_dis
         let (vnode, _) = node.place_of(key).expect("it serves");
         let carried =
             Carried { record: record.clone(), purge: node.replica.vnodes.purge_number(vnode) };
-        let (place, deadline) =
-            (Place::new(vnode, key.clone()), Instant::now() + Duration::from_secs(5));
+        let place = Place::new(vnode, key.clone());
+        let deadline = Instant::now() + Duration::from_secs(5);
         node.hint_store
             .keep(
                 &node.cluster_state().expect("it has one").stamp(),

@@ -35,9 +35,12 @@ async fn send(world: &World, through: usize, writes: Vec<Write>) -> Outcomes {
 
 fn plain(path: &KeyPath, value: &'static str) -> Write {
     let content = Content::Value(Value { body: Bytes::from(value), ..Value::default() });
-    let (path, seen, conditions) = (path.clone(), Seen::OwnRead, Vec::new());
+    let path = path.clone();
+    let seen = Seen::OwnRead;
+    let conditions = Vec::new();
     let mutation = Mutation { path, content, seen, conditions };
-    let (intent, lifespan) = (None, Lifespan::default());
+    let intent = None;
+    let lifespan = Lifespan::default();
     Write { intent, lifespan, ..Write::new(mutation, terms(Some(Level::Quorum))) }
 }
 
@@ -96,7 +99,8 @@ async fn a_batch_that_is_sent_again_has_no_second_effect() {
     assert!(asked < 60.0, "{asked} messages for 300 writes");
     let again = send(&world, 2, writes("v")).await;
     for (first, again) in first.iter().zip(&again) {
-        let (first, again) = (first.as_ref().expect("written"), again.as_ref().expect("known"));
+        let first = first.as_ref().expect("written");
+        let again = again.as_ref().expect("known");
         assert_eq!((first.version, false, true), (again.version, first.is_replay, again.is_replay));
     }
     // The retry is recognized even for keys whose first replica is down.
@@ -197,7 +201,8 @@ async fn a_batch_needs_few_messages_with_conditions_and_with_a_node_down() {
     world.settle().await;
     world.crash(3);
     world.settle().await;
-    let (keys, before) = (keys(300), calls(&world, 2));
+    let keys = keys(300);
+    let before = calls(&world, 2);
     let written =
         write_if((&world, 1), (&keys, "v"), &[Condition::NothingLive], Level::Quorum).await;
     assert!(written.iter().all(Result::is_ok), "{written:?}");
@@ -230,7 +235,8 @@ async fn a_write_that_waits_for_its_turn_holds_up_no_other() {
 #[tokio::test(start_paused = true)]
 async fn a_batch_reads_more_bytes_than_fit_into_one_message() {
     let world = World::new(5).started().await;
-    let (keys, value) = (keys(100), "v".repeat(60_000));
+    let keys = keys(100);
+    let value = "v".repeat(60_000);
     for key in &keys {
         world.put(1, key, &value).ok().await;
     }
@@ -243,7 +249,8 @@ async fn a_batch_read_hides_and_repairs_a_damaged_record() {
     let keys = keys(10);
     write_if((&world, 1), (&keys, "v"), &[], Level::All).await;
     let (vnode, _) = world.member(1).node.place_of(&keys[3]).expect("it serves");
-    let (store, damaged) = (&world.member(1).store, Bytes::from_static(b"no record"));
+    let store = &world.member(1).store;
+    let damaged = Bytes::from_static(b"no record");
     store.damage(Space::Records, record_key(vnode, &keys[3]), damaged);
     assert_all_have(&world, 1, &keys, "v").await;
     tokio::time::sleep(Duration::from_secs(10)).await;

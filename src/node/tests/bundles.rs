@@ -58,7 +58,8 @@ fn silence(world: &World, i: usize) {
 #[tokio::test(start_paused = true)]
 async fn sixty_puts_take_a_few_calls_and_commits_and_so_do_sixty_gets() {
     for has_intent in [false, true] {
-        let (world, keys) = (started(World::new(3)).await, keys(60));
+        let world = started(World::new(3)).await;
+        let keys = keys(60);
         let commits = || world.member(2).store.statistics().batches;
         let before = (calls(&world), commits());
         let written =
@@ -83,7 +84,8 @@ async fn sixty_puts_take_a_few_calls_and_commits_and_so_do_sixty_gets() {
 #[tokio::test(start_paused = true)]
 async fn a_silent_replica_holds_up_only_the_writes_that_need_it() {
     for has_intent in [false, true] {
-        let (world, keys) = (started(World::new(3)).await, keys(60));
+        let world = started(World::new(3)).await;
+        let keys = keys(60);
         silence(&world, 3);
         let begun = Instant::now();
         let write = async |(number, key)| {
@@ -109,7 +111,8 @@ async fn a_silent_replica_holds_up_only_the_writes_that_need_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_replica_holds_up_only_the_reads_that_need_it() {
-    let (world, keys) = (started(World::new(3)).await, keys(40));
+    let world = started(World::new(3)).await;
+    let keys = keys(40);
     join_all(keys.iter().enumerate().map(|it| put(&world, it, false).level(Level::All).ok())).await;
     silence(&world, 3);
     let begun = Instant::now();
@@ -127,7 +130,8 @@ async fn a_silent_replica_holds_up_only_the_reads_that_need_it() {
 
 #[tokio::test(start_paused = true)]
 async fn of_simultaneous_conditional_writes_one_wins_for_each_key() {
-    let (world, keys) = (started(World::new(3)).await, keys(12));
+    let world = started(World::new(3)).await;
+    let keys = keys(12);
     let create = |it| put(&world, it, false).only_if(Condition::NothingLive).send();
     let outcomes = join_all(keys.iter().cycle().take(48).enumerate().map(create)).await;
     for (at, key) in keys.iter().enumerate() {
@@ -148,7 +152,8 @@ async fn of_simultaneous_conditional_writes_one_wins_for_each_key() {
 #[tokio::test(start_paused = true)]
 async fn a_write_is_not_minted_after_its_deadline_because_another_has_more_time() {
     needs_rule(PlantedBug::DeadlinesBundled, async |world| {
-        let (keys, node) = (keys(3), &world.member(1).node);
+        let keys = keys(3);
+        let node = &world.member(1).node;
         let place = Place::new(node.place_of(&keys[1]).unwrap().0, keys[1].clone());
         let held = node.replica.locks.lock(place.key()).await;
         let hasty = put(&world, (1, &keys[1]), false).within(Duration::from_millis(100)).send();
@@ -166,7 +171,8 @@ async fn a_write_is_not_minted_after_its_deadline_because_another_has_more_time(
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_is_always_slow_holds_up_only_the_writes_that_need_it() {
-    let (world, keys) = (started(World::new(3)).await, keys(30));
+    let world = started(World::new(3)).await;
+    let keys = keys(30);
     world.network.delay(&address(3), &address(1), 50 * HOP..=50 * HOP);
     // Node 1 learns how long node 3 usually takes.
     for _ in 0..140 {
@@ -185,7 +191,8 @@ async fn a_forwarded_write_that_waits_for_its_turn_holds_up_no_other() {
     let world = started(World::new(3)).await;
     let mut keys = keys(60);
     keys.retain(|key| is_first(&world, 2, key));
-    let (blocked, lost) = (&keys[keys.len() / 2], RequestId::from_random(1));
+    let blocked = &keys[keys.len() / 2];
+    let lost = RequestId::from_random(1);
     assert!(world.member(2).node.replica.turns.take_free([blocked], &lost)[0]);
     let begun = Instant::now();
     let write = async |(number, key)| {
@@ -200,7 +207,8 @@ async fn a_forwarded_write_behind_others_of_its_key_holds_up_no_other() {
     let world = started(World::new(3)).await;
     let mut keys = keys(60);
     keys.retain(|key| is_first(&world, 2, key));
-    let (blocked, lost) = (&keys[keys.len() / 2], RequestId::from_random(1));
+    let blocked = &keys[keys.len() / 2];
+    let lost = RequestId::from_random(1);
     assert!(world.member(2).node.replica.turns.take_free([blocked], &lost)[0]);
     let earlier = async |number: usize| {
         sleep(HOP * number as u32).await;
@@ -217,8 +225,10 @@ async fn a_forwarded_write_behind_others_of_its_key_holds_up_no_other() {
 
 #[tokio::test(start_paused = true)]
 async fn a_bundle_has_few_values_if_they_are_long() {
-    let (world, keys) = (started(World::new(3)).await, keys(60));
-    let (value, before) = ("x".repeat(30_000), world.member(1).store.statistics().batches);
+    let world = started(World::new(3)).await;
+    let keys = keys(60);
+    let value = "x".repeat(30_000);
+    let before = world.member(1).store.statistics().batches;
     join_all(keys.iter().map(|key| world.put(1, key, &value).ok())).await;
     let commits = world.member(1).store.statistics().batches - before;
     assert!((15..30).contains(&commits), "{commits}");
@@ -243,7 +253,8 @@ async fn gathered_writes_that_wait_for_memory_keep_their_turns_and_reads() {
 #[tokio::test(start_paused = true)]
 async fn small_writes_that_are_forwarded_together_need_no_reserved_memory() {
     let world = started(World::new(3)).await;
-    let (mut keys, value) = (keys(30), Bytes::from(vec![b'x'; 10_000]));
+    let mut keys = keys(30);
+    let value = Bytes::from(vec![b'x'; 10_000]);
     keys.retain(|key| is_first(&world, 2, key));
     let _all = world.member(2).node.runtime.memory.writes.take_anyway(usize::MAX);
     let write = |it| {
@@ -322,7 +333,8 @@ impl Handler for Tap {
 
 #[tokio::test(start_paused = true)]
 async fn hints_and_read_repairs_name_their_own_request() {
-    let (world, mut keys) = (started(World::new(4)).await, keys(40));
+    let world = started(World::new(4)).await;
+    let mut keys = keys(40);
     let replicas = |key: &KeyPath| world.member(1).node.place_of(key).expect("it serves").1;
     keys.retain(|key| [1, 4].iter().all(|i| replicas(key).contains(&id(*i))));
     let seen = Arc::new(Mutex::new(Vec::new()));

@@ -136,7 +136,8 @@ async fn a_clock_that_was_a_year_ahead_does_not_win_later_lww_conflicts() {
     let world = World::new(3).without_clock_votes();
     let world = world.configure(|s| s.buckets = [(bucket, lww)].into()).started().await;
     world.settle().await;
-    let (early, late) = (path("lww", "early"), path("lww", "late"));
+    let early = path("lww", "early");
+    let late = path("lww", "late");
     world.clock(1).set_ahead(YEAR_MS);
     world.put(1, &early, "first").ok().await;
     world.clock(1).set_ahead(0);

@@ -185,7 +185,8 @@ async fn husks_are_sent_to_a_replica_under_repair() {
     let key = path("b", "k");
     let husk = a_husk(&world).await;
     hold(&world, 1, &key, husk).await;
-    let (node, vnode) = (&world.member(1).node, world.state(1).vnode_of(&key));
+    let node = &world.member(1).node;
+    let vnode = world.state(1).vnode_of(&key);
     let request = Request::Page { vnode, after: None, max_bytes: 1 << 20, to: None };
     let page = node.transfer.source.answer_receiver(request).await.expect("readable");
     let Answer::Page(page) = page else { panic!("{page:?}") };
@@ -212,7 +213,8 @@ async fn hold(world: &World, i: usize, key: &KeyPath, record: Bytes) {
 
 /// Imitates an interrupted purge: all three nodes have promised the next purge number, and only node 1 has adopted it.
 async fn fence_halfway(world: &World, key: &KeyPath) -> VnodeId {
-    let (vnode, number) = (world.state(1).vnode_of(key), PurgeNumber::new(1));
+    let vnode = world.state(1).vnode_of(key);
+    let number = PurgeNumber::new(1);
     for i in 1..=3 {
         let node = &world.member(i).node;
         assert!(

@@ -25,7 +25,8 @@ pub(super) fn documents() -> BucketPatch {
 
 /// Starts nodes with network latency. Also returns a key of a document bucket, and its replicas in order.
 async fn started(world: World, size: usize) -> (World, KeyPath, Vec<usize>) {
-    let (world, key) = (world.started().await, path("docs", "k"));
+    let world = world.started().await;
+    let key = path("docs", "k");
     world.settle().await;
     world.member(1).node.patch_bucket(key.bucket.clone(), documents()).await.expect("it is empty");
     for (from, to) in (1..=size).flat_map(|from| (1..=size).map(move |to| (from, to))) {
@@ -38,7 +39,8 @@ async fn started(world: World, size: usize) -> (World, KeyPath, Vec<usize>) {
 
 pub(super) fn edit<'a>(world: &'a World, through: usize, key: &KeyPath, json: &str) -> Request<'a> {
     let mut request = world.put(through, key, json);
-    (request.write.kind, request.write.lifespan) = (WriteKind::Edit, Lifespan::Kept);
+    request.write.kind = WriteKind::Edit;
+    request.write.lifespan = Lifespan::Kept;
     request
 }
 
@@ -154,7 +156,8 @@ async fn increments_on_both_sides_of_a_split_add_up_and_a_duplicate_counts_once(
     world.network.heal_all();
     world.within(120, "the replicas agree", |world| world.is_everywhere(&key)).await;
     assert_eq!(world.stored(1, &key).expect("it was written").versions().len(), 2);
-    let (got, head) = (world.get(1, &key).await, world.head_at(2, &key, Level::One).await);
+    let got = world.get(1, &key).await;
+    let head = world.head_at(2, &key, Level::One).await;
     assert_eq!((values_of(&got), got.siblings), (vec![r#"{"n":3}"#.into()], 1));
     assert_eq!(values_of(&head), values_of(&got));
     world.put(3, &key, r#"{"n": 3, "m": 1}"#).context(&got.context).ok().await;

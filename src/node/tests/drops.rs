@@ -191,7 +191,8 @@ async fn a_drop_waits_for_a_node_that_is_away_and_outlives_the_node_that_began_i
 #[tokio::test(start_paused = true)]
 async fn an_old_context_or_etag_matches_no_new_value() {
     assert_finds(&[PlantedBug::FloorNotRaised], async |bug| {
-        let (world, key) = (started(World::new(3), bug).await, path("b", "k"));
+        let world = started(World::new(3), bug).await;
+        let key = path("b", "k");
         let old = world.put(1, &key, "old").ok().await;
         drop_bucket(&world).await;
         let new = world.put(1, &key, "new").ok().await;
@@ -226,13 +227,15 @@ async fn a_hint_that_a_delivery_has_read_is_not_sent_after_the_drop() {
 #[tokio::test(start_paused = true)]
 async fn a_hint_that_has_waited_through_the_drop_is_refused() {
     assert_finds(&[PlantedBug::HintEpochUnchecked], async |bug| {
-        let (world, key) = (started(World::new(3), bug).await, path("b", "k"));
+        let world = started(World::new(3), bug).await;
+        let key = path("b", "k");
         world.put(1, &key, "old").level(Level::All).ok().await;
-        let (before, record) = (world.state(1), world.stored(1, &key).expect("it is stored"));
+        let before = world.state(1);
+        let record = world.stored(1, &key).expect("it is stored");
         drop_bucket(&world).await;
         let carried = Carried { record: record.to_stored_bytes(), purge: PurgeNumber::default() };
-        let (place, deadline) =
-            (Place::new(before.vnode_of(&key), key), Instant::now() + Duration::from_secs(1));
+        let place = Place::new(before.vnode_of(&key), key);
+        let deadline = Instant::now() + Duration::from_secs(1);
         drop(
             world
                 .member(1)
@@ -249,7 +252,8 @@ async fn a_hint_that_has_waited_through_the_drop_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_write_that_the_drop_overtakes_is_not_sent_again() {
     assert_finds(&[PlantedBug::SendsNotAwaited], async |bug| {
-        let (world, key) = (started(World::new(3), bug).await, path("b", "k"));
+        let world = started(World::new(3), bug).await;
+        let key = path("b", "k");
         let delay = |delay: Duration| world.network.delay(&address(1), &address(3), delay..=delay);
         delay(Duration::from_secs(3));
         let put = world.put(1, &key, "old").seen_nothing().level(Level::All);
@@ -268,7 +272,8 @@ async fn a_write_that_the_drop_overtakes_is_not_sent_again() {
 async fn a_restored_disk_removes_the_bucket_before_it_serves() {
     assert_finds(&[PlantedBug::OldCopyKeepsBucket], async |bug| {
         let mut world = started(World::new(3), bug).await;
-        let (old, new) = (path("b", "old"), path("b", "new"));
+        let old = path("b", "old");
+        let new = path("b", "new");
         world.put(1, &old, "old").level(Level::All).ok().await;
         let copy = world.member(3).store.crash();
         drop_bucket(&world).await;
@@ -316,7 +321,8 @@ async fn a_serving_node_that_missed_a_drop_restarts_and_a_very_old_one_needs_a_r
 #[tokio::test(start_paused = true)]
 async fn a_new_cluster_from_folders_of_different_moments_keeps_only_the_new_keys() {
     let old = started(World::new(3), None).await;
-    let (before, after) = (path("b", "before"), path("b", "after"));
+    let before = path("b", "before");
+    let after = path("b", "after");
     old.put(1, &before, "v").level(Level::All).ok().await;
     let early = old.member(1).store.crash();
     drop_bucket(&old).await;

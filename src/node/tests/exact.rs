@@ -149,7 +149,8 @@ async fn every_way_to_read_waits_for_memory_and_is_then_refused() {
     const LARGE: usize = 200 << 10;
     let world =
         with_exact_bucket(World::new(3).configure(|it| it.max_in_flight_bytes = 4 * LARGE)).await;
-    let (key, node) = (path("b", "k"), &world.member(1).node);
+    let key = path("b", "k");
+    let node = &world.member(1).node;
     let follow = Follow {
         bucket: bucket(),
         prefix: Bytes::new(),
@@ -159,8 +160,8 @@ async fn every_way_to_read_waits_for_memory_and_is_then_refused() {
         timeout: Duration::from_secs(5),
         request_id: RequestId::from_random(1),
     };
-    let (mut follower, until) =
-        (node.follow(follow).expect("changes are on"), tokio::time::Instant::now());
+    let mut follower = node.follow(follow).expect("changes are on");
+    let until = tokio::time::Instant::now();
     let patience = Patience { until, stop: <_>::default() };
     follower.next(&patience).await.expect("it begins");
     world.put(1, &key, &"x".repeat(LARGE - 1_024)).ok().await;

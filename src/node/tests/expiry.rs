@@ -199,7 +199,8 @@ async fn a_live_sibling_blocks_the_purge_and_stays_hidden_under_lww() {
         .started()
         .await;
     world.settle().await;
-    let (both, hidden) = (path("b", "k"), path("lww", "k"));
+    let both = path("b", "k");
+    let hidden = path("lww", "k");
     for key in [&both, &hidden] {
         world.put(1, key, "for ever").seen_nothing().level(Level::All).ok().await;
         wait(10).await;
@@ -347,7 +348,8 @@ async fn emptying_a_bucket_removes_the_date_entry_of_a_damaged_record() {
     let member = world.member(1);
     let (vnode, _) = member.node.place_of(&key).expect("it serves");
     member.store.damage(Space::Records, record_key(vnode, &key), Bytes::from_static(b"damaged"));
-    let (partitions, mut batch) = (world.state(1).partitions, Batch::default());
+    let partitions = world.state(1).partitions;
+    let mut batch = Batch::default();
     let disposal = Disposal::new(&member.node.replica);
     let is_emptied = disposal.empty_of(&mut batch, vnode, &key.bucket, partitions).await;
     assert!(is_emptied.expect("it can be read"));

@@ -238,7 +238,8 @@ async fn readiness_waits_until_the_liveness_of_peers_is_known() {
 async fn a_full_node_confirms_existing_records_and_rejects_new_ones() {
     let world = World::new(3).started().await;
     world.settle().await;
-    let (key, other) = (path("b", "k"), path("b", "other"));
+    let key = path("b", "k");
+    let other = path("b", "other");
     world.put(1, &key, "old").level(Level::All).ok().await;
     let node = &world.member(1).node;
     let carried = |key: &KeyPath| {
@@ -302,7 +303,8 @@ async fn a_full_node_forwards_its_writes_to_other_replicas() {
 #[tokio::test(start_paused = true)]
 async fn full_disks_take_deletions_until_their_reserve_is_used_up() {
     let world = World::new(3).started().await;
-    let (key, other) = (path("b", "k"), path("b", "other"));
+    let key = path("b", "k");
+    let other = path("b", "other");
     for key in [&key, &other] {
         world.put(1, key, "v").level(Level::All).ok().await;
     }
@@ -324,7 +326,8 @@ async fn an_idle_node_with_a_full_disk_counts_no_refused_writes() {
     const REFUSED: &str = "starling_writes_refused_total";
     let world = World::new(1).started().await;
     let patch = serde_json::json!({"changes": true, "indexes": {"a": {"fields": ["/a"]}}});
-    let (key, patch) = (path("b", "k"), serde_json::from_value(patch).unwrap());
+    let key = path("b", "k");
+    let patch = serde_json::from_value(patch).unwrap();
     world.member(1).node.patch_bucket(key.bucket.clone(), patch).await.unwrap();
     world.settle().await;
     world.member(1).store.leave_free(Some(0));

@@ -58,7 +58,8 @@ async fn buckets_of_each_kind_are_set_up_in_each_phase_of_a_join() {
     };
     let used = set_up(&keys[0].bucket, &kinds[0]).await;
     assert!(matches!(used, Err(TopologyError::NotEmpty(_))), "{used:?}");
-    let (mut written, mut phases) = (Vec::new(), Vec::new());
+    let mut written = Vec::new();
+    let mut phases = Vec::new();
     while let Some(transition) = world.state(1).transition {
         let key = path(&format!("new-{}", written.len()), "a/1");
         set_up(&key.bucket, &kinds[written.len() % 3]).await.unwrap();
@@ -120,7 +121,8 @@ async fn a_join_goes_on_without_a_dead_source_and_keeps_its_copy() {
     let keys = keys(200);
     let mut world = joining(4, &keys).await;
     world.within(60, "it has copied", |world| world.count(5, Space::Records) > 0).await;
-    let (transition, copied) = (world.state(1).transition_id(), world.count(5, Space::Records));
+    let transition = world.state(1).transition_id();
+    let copied = world.count(5, Space::Records);
     assert!(matches!(world.change(1, dead(&[2])).await, Err(TopologyError::Alive(_))));
     world.crash(2);
     let plan = world.change(1, dead(&[2])).await.unwrap();

@@ -461,7 +461,8 @@ async fn a_damaged_hint_stays_until_its_loss_is_accepted() {
     world.settle().await;
     world.crash(3);
     world.settle().await;
-    let (key, other) = (path("b", "k"), path("b", "other"));
+    let key = path("b", "k");
+    let other = path("b", "other");
     world.put(1, &key, "v").seen_nothing().ok().await;
     world.put(1, &other, "v").seen_nothing().ok().await;
     let store = Arc::clone(&world.member(1).store);

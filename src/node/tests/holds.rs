@@ -34,7 +34,8 @@ async fn no_tombstone_is_purged_until_the_hold_ends_by_itself() {
     let world = World::new(3).configure(|settings| settings.gc_grace = Duration::from_secs(2));
     let world = world.started().await;
     world.settle().await;
-    let (key, node) = (path("b", "k"), &world.member(2).node);
+    let key = path("b", "k");
+    let node = &world.member(2).node;
     world.put(1, &key, "v").ok().await;
     world.delete(1, &key).ok().await;
     node.begin_hold(ID).await.expect("it serves");

@@ -300,7 +300,8 @@ async fn a_changed_or_dropped_index_leaves_no_rows_and_rejects_old_cursors() {
 #[tokio::test(start_paused = true)]
 async fn a_patch_changes_named_indexes_and_a_put_replaces_all_or_keeps_all() {
     let world = started(World::new(3)).await;
-    let (node, on_t) = (&world.member(1).node, json!({"fields": ["/t"]}));
+    let node = &world.member(1).node;
+    let on_t = json!({"fields": ["/t"]});
     let names = |(view, _): (BucketView, bool)| {
         view.indexes.keys().map(IndexName::as_str).collect::<String>()
     };

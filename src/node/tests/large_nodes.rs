@@ -39,7 +39,8 @@ fn with_partitions(partitions: u32) -> World {
 
 /// Starts nodes that treat 100 keys as a lot.
 async fn large(mut world: World, bug: Option<PlantedBug>) -> World {
-    (world.bug, world.acts_large) = (bug, true);
+    world.bug = bug;
+    world.acts_large = true;
     let world = world.started().await;
     world.settle().await;
     write_all(&world, 1, &keys(100), "old").await;
@@ -139,7 +140,8 @@ async fn a_vnode_that_is_dropped_while_its_tree_is_read_stays_empty() {
     world.crash(1);
     world.start(&[1]).await;
     sleep(Duration::from_millis(15)).await;
-    let (replica, last) = (&world.member(1).node.replica, vnodes(&world, 1)[15]);
+    let replica = &world.member(1).node.replica;
+    let last = vnodes(&world, 1)[15];
     Disposal::new(replica).drop_vnodes(&[last]).await.unwrap();
     assert!(are_trees_right(&world, 1).await);
     assert_eq!(replica.trees.known_root(last), Some(0));
@@ -151,8 +153,10 @@ async fn an_unread_tree_does_not_equal_an_empty_one() {
         let mut world = large(with_partitions(16), bug).await;
         world.crash(3);
         world.start(&[3]).await;
-        let (node, empty) = (&world.member(3).node, Request::Roots(vec![0; 16 * 8].into()));
-        let (at, deadline) = (node.layout.get().unwrap().stamp, Instant::now());
+        let node = &world.member(3).node;
+        let empty = Request::Roots(vec![0; 16 * 8].into());
+        let at = node.layout.get().unwrap().stamp;
+        let deadline = Instant::now();
         let answer = node.repair.answer_exchange(&at, empty, &id(2), deadline).await;
         matches!(answer, Ok(Answer::Differing(places)) if places[0].len() == 16)
     })
@@ -164,12 +168,14 @@ async fn damaged_digests_are_rebuilt_only_in_their_vnodes() {
     let mut world = large(with_partitions(16), None).await;
     let range = vnode_range(vnodes(&world, 1)[3]);
     world.stop(1).await;
-    let (disk, mut batch) = (world.take_disk(1), Batch::default());
+    let disk = world.take_disk(1);
+    let mut batch = Batch::default();
     batch.delete_prefix(Space::Trees, range.start.clone());
     disk.commit(batch, Syncing::Always).await.unwrap();
     let before = disk.last_sequence();
     world.put_disk(1, disk);
-    let (first, last) = (range.start.clone(), range.start);
+    let first = range.start.clone();
+    let last = range.start;
     world.doubts.insert(1, vec![Doubtful { space: Space::Trees, first, last }]);
     world.start(&[1]).await;
     assert!(world.member(1).store.last_sequence() - before < 100, "100 keys have digests");
@@ -195,7 +201,8 @@ async fn dropped_by_ranges(bug: Option<PlantedBug>) -> World {
 #[tokio::test(start_paused = true)]
 async fn a_bucket_can_be_filled_again_before_its_old_digests_are_gone() {
     assert_finds(&[PlantedBug::NewDigestsSwept], async |bug| {
-        let (world, keys) = (dropped_by_ranges(bug).await, &keys(140)[70..]);
+        let world = dropped_by_ranges(bug).await;
+        let keys = &keys(140)[70..];
         write_all(&world, 2, keys, "new").await;
         let are_right = are_trees_right(&world, 1).await;
         assert_converged(&world, keys, 3);
@@ -219,7 +226,8 @@ async fn the_sweep_goes_on_after_a_crash() {
 #[tokio::test(start_paused = true)]
 async fn a_context_from_before_a_drop_by_ranges_replaces_no_new_value() {
     assert_finds(&[PlantedBug::ActorKeptAfterRangeDrop], async |bug| {
-        let (world, mut olds) = (large(with_partitions(16), bug).await, Vec::new());
+        let world = large(with_partitions(16), bug).await;
+        let mut olds = Vec::new();
         for key in keys(100) {
             olds.push((world.put(1, &key, "old").ok().await, key));
         }
@@ -271,7 +279,8 @@ async fn a_comparison_lists_only_the_differing_parts_of_a_large_leaf() {
 async fn a_leaf_that_exceeds_a_message_is_repaired_in_pages() {
     assert_finds(&[PlantedBug::FirstPageOnly], async |bug| {
         let mut world = with_partitions(1_024);
-        (world.bug, world.acts_large) = (bug, true);
+        world.bug = bug;
+        world.acts_large = true;
         let world = world.started().await;
         let keys = keys_of_one_leaf(&world, 300).await;
         write_all(&world, 1, &keys[..100], "old").await;
@@ -330,14 +339,16 @@ async fn a_node_with_little_memory_or_a_low_speed_limit_repairs_one_parcel_at_a_
         [(1 << 20, 0, 1), (1 << 30, 1 << 20, 1), (1 << 30, 0, 4)]
     {
         let world = with_partitions(64).configure(|it| {
-            (it.max_in_flight_bytes, it.repair.max_bytes_per_second) = (in_flight_bytes, limit);
+            it.max_in_flight_bytes = in_flight_bytes;
+            it.repair.max_bytes_per_second = limit;
         });
         let world = world.started().await;
         world.network.isolate(&address(3));
         world.settle().await;
         write_all(&world, 1, &keys(200), "v").await;
         world.settle().await;
-        let (sent, slow) = (requests(&world), Duration::from_millis(50));
+        let sent = requests(&world);
+        let slow = Duration::from_millis(50);
         world.network.heal_all();
         for (from, to) in [(1, 3), (2, 3), (3, 1), (3, 2)] {
             world.network.delay(&address(from), &address(to), slow..=slow);
@@ -354,7 +365,8 @@ async fn a_node_with_little_memory_or_a_low_speed_limit_repairs_one_parcel_at_a_
 async fn an_old_replica_lists_the_leaves_that_the_new_one_lacks_or_has_otherwise() {
     assert_finds(&[PlantedBug::FilledLeavesSkipped], async |bug| {
         let world = large(with_partitions(16), bug).await;
-        let (node, vnode) = (&world.member(1).node, vnodes(&world, 1)[0]);
+        let node = &world.member(1).node;
+        let vnode = vnodes(&world, 1)[0];
         let mut leaves = node.replica.trees.known_leaves(vnode).unwrap();
         let missing = leaves.remove(0).0;
         leaves[0].1 ^= 1;
@@ -383,12 +395,14 @@ async fn about_to_copy(bug: Option<PlantedBug>) -> (World, Bulk, Vec<(KeyPath, C
     world.within(30, "it joins", |world| world.serves(4)).await;
     world.network.isolate(&address(4));
     sleep(Duration::from_secs(1)).await;
-    let (layout, source) = (world.member(4).node.layout.get().unwrap(), &world.member(1).node);
+    let layout = world.member(4).node.layout.get().unwrap();
+    let source = &world.member(1).node;
     let vnode = layout.next_vnodes().pop().unwrap();
     let request = Request::Page { vnode, after: None, max_bytes: 1 << 20, to: None };
     let answer = source.transfer.source.answer_receiver(request).await;
     let Ok(Answer::Page(page)) = answer else { panic!("{answer:?}") };
-    let (mut bulk, records) = (Bulk::begin(&layout, vnode).unwrap(), page.carried().0);
+    let mut bulk = Bulk::begin(&layout, vnode).unwrap();
+    let records = page.carried().0;
     let others = world.member(4).node.replica.gather(&mut bulk, &layout, records.clone(), &id(1));
     assert!(others.is_empty() && records.len() > 1);
     (world, bulk, records)
@@ -398,13 +412,15 @@ async fn about_to_copy(bug: Option<PlantedBug>) -> (World, Bulk, Vec<(KeyPath, C
 async fn a_file_replaces_no_record_that_arrives_while_it_is_written() {
     assert_finds(&[PlantedBug::BulkOverwrites], async |bug| {
         let (world, mut bulk, records) = about_to_copy(bug).await;
-        let (node, key) = (&world.member(4).node, &records[0].0);
+        let node = &world.member(4).node;
+        let key = &records[0].0;
         let layout = node.layout.get().unwrap();
         let place = Place::new(layout.state.vnode_of(key), key.clone());
         world.put(1, key, "new").ok().await;
         let newer = world.member(1).node.replica.carried(&place).await.unwrap().unwrap();
         // The merge gets the gate first, and the file is written before the merge ends.
-        let (gate, from) = (node.replica.locks.close_gate().await, id(1));
+        let gate = node.replica.locks.close_gate().await;
+        let from = id(1);
         let deadline = Instant::now() + Duration::from_secs(5);
         let (merged, ..) = tokio::join!(
             biased;
@@ -425,7 +441,8 @@ async fn a_file_replaces_no_record_that_arrives_while_it_is_written() {
 async fn records_from_before_a_purge_are_not_added_as_a_file() {
     assert_finds(&[PlantedBug::BulkIgnoresPurge], async |bug| {
         let (world, mut bulk, records) = about_to_copy(bug).await;
-        let (node, (key, carried)) = (&world.member(4).node, &records[0]);
+        let node = &world.member(4).node;
+        let (key, carried) = &records[0];
         let layout = node.layout.get().unwrap();
         node.replica
             .vnodes
@@ -445,7 +462,8 @@ async fn a_power_cut_at_each_step_of_adding_a_file_leaves_no_digest_without_its_
         for commits in 0..4 {
             let (mut world, _, records) = about_to_copy(bug).await;
             let node = &world.member(4).node;
-            let (layout, store) = (node.layout.get().unwrap(), &node.disk.store);
+            let layout = node.layout.get().unwrap();
+            let store = &node.disk.store;
             let place = Place::new(layout.state.vnode_of(&records[0].0), records[0].0.clone());
             let after = world.member(1).node.replica.tree_entry(&place).await.unwrap();
             let mut entries = Batch::default();

@@ -115,7 +115,8 @@ async fn a_status_names_no_bucket_whose_indexes_are_built() {
     world.settle().await;
     let node = &world.member(2).node;
     assert_eq!(node.buckets.own_builds(&node.layout.get().unwrap()), []);
-    let (bucket, mut view) = (key(0, 0).bucket, node.bucket(&key(0, 0).bucket).unwrap());
+    let bucket = key(0, 0).bucket;
+    let mut view = node.bucket(&key(0, 0).bucket).unwrap();
     node.add_index_states(vec![(&bucket, &mut view)]).await;
     assert!(view.index_states.values().eq([&starling_api::indexes::IndexState::Ready]));
 }

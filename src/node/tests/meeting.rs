@@ -58,7 +58,9 @@ fn write(
     conditions: Vec<Condition>,
 ) -> Write {
     let value = Value { body: body.to_owned().into(), ..Value::default() };
-    let (path, content, seen) = (key.clone(), Content::Value(value), Seen::OwnRead);
+    let path = key.clone();
+    let content = Content::Value(value);
+    let seen = Seen::OwnRead;
     let mutation = Mutation { path, content, seen, conditions };
     Write { intent, ..Write::new(mutation, terms(None)) }
 }
@@ -156,7 +158,8 @@ async fn a_job_is_claimed_once_and_a_counter_loses_no_increment() {
     let key = path("b", "counter");
     world.put(1, &key, "0").ok().await;
     let steps = (0..20).map(|step| {
-        let (world, key) = (&world, &key);
+        let world = &world;
+        let key = &key;
         async move {
             loop {
                 let read = world.get(step % 5 + 1, key).await;
@@ -299,7 +302,8 @@ async fn a_sloppy_replay_does_not_count_a_fallback_twice() {
     let spare: Vec<usize> = fallbacks.iter().map(|peer| numbered(&peer.id)).collect();
     let fail = |i: usize| world.member(i).store.fail_next_commit(CommitFault::NotApplied);
     let mut write = write(&key, ("v", intent(3)), Vec::new());
-    (write.terms.level, write.terms.sloppy) = (Some(Level::All), Some(true));
+    write.terms.level = Some(Level::All);
+    write.terms.sloppy = Some(true);
     // The first fallback takes the write in place of a replica that can't be reached.
     world.network.refuse(&address(held[0]), &address(held[1]));
     [held[2], spare[1]].into_iter().for_each(fail);
@@ -334,7 +338,8 @@ async fn one_conditional_write_wins_once_a_cluster_that_stalled_during_its_set_u
     let mut world = World::new(3);
     for i in 1..=3 {
         world.launch(i).await;
-        let (node, clock) = (Arc::clone(&world.member(i).node), world.clock(i));
+        let node = Arc::clone(&world.member(i).node);
+        let clock = world.clock(i);
         tokio::spawn(async move {
             node.runtime.phase.wait_for(|phase| *phase == Phase::Serving).await;
             clock.suspend(Duration::from_secs(2));

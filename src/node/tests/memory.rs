@@ -34,7 +34,8 @@ async fn world_for(values: usize) -> World {
 #[tokio::test(start_paused = true)]
 async fn a_response_holds_its_memory_and_other_requests_wait() {
     let world = world_for(2).await;
-    let (key, small) = (path("b", "k"), path("b", "small"));
+    let key = path("b", "k");
+    let small = path("b", "small");
     world.put(1, &key, &large("x")).ok().await;
     world.put(1, &small, "v").ok().await;
     world.settle().await;
@@ -74,7 +75,8 @@ async fn large_writes_wait_for_one_another_and_none_is_lost() {
     let world = world_for(3).await;
     let keys = keys(20);
     let writing = keys.iter().enumerate().map(|(i, key)| {
-        let (world, value) = (&world, large("x"));
+        let world = &world;
+        let value = large("x");
         async move { world.put(i % 3 + 1, key, &value).send().await }
     });
     let written = join_all(writing).await;
@@ -150,7 +152,8 @@ async fn a_list_gets_past_any_value_that_a_get_can_read() {
     const MAX: usize = 4 << 20;
     let world = World::new(3)
         .configure(|settings| {
-            (settings.max_value_bytes, settings.max_in_flight_bytes) = (MAX, 2 * MAX);
+            settings.max_value_bytes = MAX;
+            settings.max_in_flight_bytes = 2 * MAX;
         })
         .started()
         .await;

@@ -242,7 +242,8 @@ async fn a_key_whose_copies_are_all_damaged_is_never_called_safe() {
 #[tokio::test(start_paused = true)]
 async fn a_long_repair_keeps_its_speed_limit_and_is_reported() {
     let world = World::new(2).configure(|settings| {
-        (settings.hints.max_bytes, settings.repair.max_bytes_per_second) = (0, 1 << 20);
+        settings.hints.max_bytes = 0;
+        settings.repair.max_bytes_per_second = 1 << 20;
         settings.replication_factor = 2.try_into().unwrap();
     });
     let mut world = world.started().await;
@@ -253,7 +254,8 @@ async fn a_long_repair_keeps_its_speed_limit_and_is_reported() {
         world.put(1, &key, &value).level(Level::One).ok().await;
     }
     world.start(&[2]).await;
-    let (mut said, mut records) = (Vec::new(), 0);
+    let mut said = Vec::new();
+    let mut records = 0;
     while records < 4_000 {
         said.push(sentence(&world, 1).await);
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -270,7 +272,8 @@ async fn a_long_repair_keeps_its_speed_limit_and_is_reported() {
 #[tokio::test(start_paused = true)]
 async fn a_slow_repair_of_few_large_values_is_reported_from_its_start_to_its_end() {
     let world = World::new(3).configure(|settings| {
-        (settings.hints.max_bytes, settings.repair.max_bytes_per_second) = (0, 150_000);
+        settings.hints.max_bytes = 0;
+        settings.repair.max_bytes_per_second = 150_000;
     });
     let mut world = world.started().await;
     world.stop(3).await;

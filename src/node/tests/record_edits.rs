@@ -33,7 +33,8 @@ fn record_of(actor: u64, text: &'static str) -> Carried {
 #[tokio::test(start_paused = true)]
 async fn a_failed_batch_is_reported_and_leaves_a_correct_tree_for_any_edit() {
     let world = World::new(1).started().await;
-    let (member, key) = (world.member(1), path("b", "k"));
+    let member = world.member(1);
+    let key = path("b", "k");
     let node = &member.node;
     let place = Place::new(world.state(1).vnode_of(&key), key.clone());
     let at = world.state(1).stamp();
@@ -67,8 +68,10 @@ async fn a_failed_batch_is_reported_and_leaves_a_correct_tree_for_any_edit() {
 #[tokio::test(start_paused = true)]
 async fn edits_of_one_key_in_one_batch_build_on_one_another() {
     let world = World::new(1).started().await;
-    let (node, key) = (&world.member(1).node, path("b", "k"));
-    let (vnode, at) = (world.state(1).vnode_of(&key), world.state(1).stamp());
+    let node = &world.member(1).node;
+    let key = path("b", "k");
+    let vnode = world.state(1).vnode_of(&key);
+    let at = world.state(1).stamp();
     let records = vec![
         (key.clone(), record_of(7, "a")),
         (path("b", "other"), record_of(7, "c")),
@@ -85,7 +88,8 @@ async fn edits_of_one_key_in_one_batch_build_on_one_another() {
 #[tokio::test(start_paused = true)]
 async fn verifying_a_record_corrects_wrong_indexes() {
     let world = World::new(1).started().await;
-    let (member, key) = (world.member(1), path("b", "k"));
+    let member = world.member(1);
+    let key = path("b", "k");
     world.put(1, &key, "v").ok().await;
     let place = Place::new(world.state(1).vnode_of(&key), key.clone());
     let digest = place.tree_key(member.node.layout.shape());

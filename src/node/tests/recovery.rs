@@ -129,7 +129,8 @@ async fn a_recovery_says_to_leave_a_joining_node_out() {
     world.crash(2);
     world.crash(3);
     world.settle().await;
-    let (topology, lost) = (&world.member(1).node.cluster.topology, BTreeSet::from([id(2), id(3)]));
+    let topology = &world.member(1).node.cluster.topology;
+    let lost = BTreeSet::from([id(2), id(3)]);
     let request = RecoverRequest { survivors: [id(1), id(4)].into(), lost: lost.clone() };
     let error = topology.recover(request).await.unwrap_err().to_string();
     assert!(error.starts_with("node-4 is still being added"), "{error}");
@@ -200,7 +201,8 @@ async fn one_of_two_recoveries_wins_if_one_declares_the_others_node_lost() {
         RecoverRequest { survivors: [id(1), id(2), id(3)].into(), lost: (4..=7).map(id).collect() };
     let two =
         RecoverRequest { survivors: [id(2), id(3)].into(), lost: [1, 4, 5, 6, 7].map(id).into() };
-    let (node, other) = (&world.member(1).node, &world.member(2).node);
+    let node = &world.member(1).node;
+    let other = &world.member(2).node;
     drop(tokio::join!(node.cluster.topology.recover(all), other.cluster.topology.recover(two)));
     world.within(30, "they serve", |world| world.serves(2) && world.serves(3)).await;
     assert_eq!(world.state(2), world.state(3));
@@ -216,7 +218,8 @@ async fn one_of_two_recoveries_with_different_survivors_wins() {
     let lost = |from: usize| (from..=7).map(id).collect();
     let two = RecoverRequest { survivors: [id(1), id(2)].into(), lost: lost(3) };
     let three = RecoverRequest { survivors: [id(1), id(2), id(3)].into(), lost: lost(4) };
-    let (node, other) = (&world.member(1).node, &world.member(2).node);
+    let node = &world.member(1).node;
+    let other = &world.member(2).node;
     let (two, three) =
         tokio::join!(node.cluster.topology.recover(two), other.cluster.topology.recover(three));
     assert!(two.is_ok() != three.is_ok(), "{two:?}, {three:?}");

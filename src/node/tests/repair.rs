@@ -364,7 +364,8 @@ async fn one_damaged_record_leaves_the_other_keys_of_its_vnode_alone() {
 async fn requests_for_a_key_without_an_intact_copy_fail_until_the_loss_is_accepted() {
     let mut world = World::new(3).started().await;
     world.settle().await;
-    let (key, other) = (path("b", "k"), path("b", "other"));
+    let key = path("b", "k");
+    let other = path("b", "other");
     write_all(&world, &[key.clone(), other.clone()], "v").await;
     world.settle().await;
     (1..=3).for_each(|i| corrupt(&world, i, &key));
@@ -434,12 +435,14 @@ async fn a_loss_is_accepted_although_a_later_write_is_damaged_too() {
 async fn records_lost_or_reverted_by_a_damaged_file_are_replaced() {
     let mut world = World::new(3).started().await;
     world.settle().await;
-    let (lost, old) = (path("b", "lost"), path("b", "old"));
+    let lost = path("b", "lost");
+    let old = path("b", "old");
     let place = |world: &World, key| {
         let (vnode, _) = world.member(3).node.place_of(key).expect("it serves");
         starling_storage::schema::record_key(vnode, key)
     };
-    let (lost_at, old_at) = (place(&world, &lost), place(&world, &old));
+    let lost_at = place(&world, &lost);
+    let old_at = place(&world, &old);
     write_all(&world, &[lost.clone(), old.clone()], "before").await;
     let entries = world.member(3).store.entries(Space::Records);
     let before = entries.into_iter().find(|(key, _)| *key == old_at).expect("it is there").1;
@@ -452,7 +455,8 @@ async fn records_lost_or_reverted_by_a_damaged_file_are_replaced() {
     batch.put(Space::Records, old_at, before);
     disk.commit(batch, Syncing::Always).await.expect("a store in memory");
     world.put_disk(3, disk);
-    let (first, last) = (vec![0].into(), vec![0xff].into());
+    let first = vec![0].into();
+    let last = vec![0xff].into();
     let doubt = starling_storage::Doubtful { space: Space::Records, first, last };
     world.doubts.insert(3, vec![doubt]);
     world.start(&[3]).await;
@@ -494,7 +498,8 @@ async fn several_peers_repair_a_node_in_turns_and_keep_its_speed_limit() {
     const LIMIT: usize = 400_000;
     const VALUE: usize = 50_000;
     let world = World::new(3).configure(|settings| {
-        (settings.hints.max_bytes, settings.repair.max_bytes_per_second) = (0, LIMIT as u64);
+        settings.hints.max_bytes = 0;
+        settings.repair.max_bytes_per_second = LIMIT as u64;
     });
     let mut world = world.started().await;
     world.stop(3).await;
@@ -512,7 +517,8 @@ async fn several_peers_repair_a_node_in_turns_and_keep_its_speed_limit() {
 #[tokio::test(start_paused = true)]
 async fn a_full_disk_is_offered_what_it_lacks_only_once_in_an_interval() {
     let world = World::new(3).configure(|settings| {
-        (settings.hints.max_bytes, settings.storage.min_free_bytes) = (0, 128 << 20);
+        settings.hints.max_bytes = 0;
+        settings.storage.min_free_bytes = 128 << 20;
         settings.repair.interval = Duration::from_secs(60);
     });
     let world = world.started().await;

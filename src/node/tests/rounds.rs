@@ -69,7 +69,9 @@ pub(super) fn commits(world: &World, i: usize) -> u64 {
 
 pub(super) fn named_write(key: &KeyPath, name: u128) -> Write {
     let value = Value { body: format!("v{name}").into(), ..Value::default() };
-    let (path, content, seen) = (key.clone(), Content::Value(value), Seen::OwnRead);
+    let path = key.clone();
+    let content = Content::Value(value);
+    let seen = Seen::OwnRead;
     let mutation = Mutation { path, content, seen, conditions: Vec::new() };
     let intent = Some(Intent { key: name, request: 1 });
     Write { intent, ..Write::new(mutation, terms(None)) }
@@ -539,7 +541,8 @@ async fn the_losers_of_races_on_slow_links_do_not_hold_up_their_key() {
         let latest = Cell::new(first.set.expect("it has one version"));
         let write = async |i: u32| {
             sleep(Duration::from_millis(15) * i).await;
-            let (begun, seen) = (Instant::now(), latest.get());
+            let begun = Instant::now();
+            let seen = latest.get();
             let put = world.put(i as usize % 3 + 1, &key, &format!(r#"{{"n": {i}}}"#));
             let outcome = put.only_if(Condition::SetIsOneOf(vec![seen])).send().await;
             assert!(begun.elapsed() < Duration::from_millis(400), "{:?}", begun.elapsed());

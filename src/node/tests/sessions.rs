@@ -59,7 +59,8 @@ async fn read_within(
     bound_ms: u32,
 ) -> Result<GetAnswer, OperationError> {
     let mut get = reading(&key(), Level::One);
-    (get.terms.level, get.terms.freshness.max_staleness_ms) = (None, NonZeroU32::new(bound_ms));
+    get.terms.level = None;
+    get.terms.freshness.max_staleness_ms = NonZeroU32::new(bound_ms);
     world.read(through, get).await
 }
 
@@ -101,8 +102,8 @@ async fn an_edit_builds_on_its_sessions_edits_and_a_repeat_has_a_token() {
     let world = started(World::new(3), json!({"documents": true})).await;
     let edit = |node, number| {
         let mut edit = world.put(node, &key(), r#"{"increment": {"/n": 1}}"#).level(Level::One);
-        (edit.write.kind, edit.write.intent) =
-            (WriteKind::Edit, Some(Intent { key: number, request: 0 }));
+        edit.write.kind = WriteKind::Edit;
+        edit.write.intent = Some(Intent { key: number, request: 0 });
         edit
     };
     isolate(&world, 3).await;
@@ -156,7 +157,8 @@ async fn a_session_that_has_read_two_siblings_is_not_shown_one() {
         // Copy the second sibling to node 1 by hand. Node 3 still lacks the first.
         let mut both = world.stored(1, &key()).unwrap();
         let _ = both.merge(&world.stored(3, &key()).unwrap());
-        let (store, space) = (&world.member(1).store, starling_storage::Space::Records);
+        let store = &world.member(1).store;
+        let space = starling_storage::Space::Records;
         store.damage(space, store.entries(space).remove(0).0, both.to_stored_bytes());
         let got = read(&world, 1, "new").await.unwrap();
         assert_eq!(values_of(&got), ["first", "second"]);

@@ -150,7 +150,8 @@ fn is_conflict<T>(outcome: Result<T, TopologyError>) -> bool {
 #[tokio::test(start_paused = true)]
 async fn a_copy_of_several_pages_brings_every_record_once() {
     let (_internet, fra, nyc) = two_sites(1).await;
-    let (keys, large) = (keys(1_100), "x".repeat(900_000));
+    let keys = keys(1_100);
+    let large = "x".repeat(900_000);
     for (number, key) in keys.iter().enumerate() {
         fra.put(1, key, if number < 6 { &large } else { "v" }).ok().await;
     }

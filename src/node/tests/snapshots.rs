@@ -104,7 +104,8 @@ async fn after_a_crash_a_read_shows_what_an_uncompared_replica_has() {
 async fn an_original_that_was_cut_off_stops_serving_and_its_acknowledgements_do_not_count() {
     let mut world = World::new(3).started().await;
     world.settle().await;
-    let (key, copy) = (path("b", "k"), snapshot(&world, 1));
+    let key = path("b", "k");
+    let copy = snapshot(&world, 1);
     world.network.isolate(&address(1));
     let (second, started) = world.start_copy(1, copy, 8).await;
     started.expect("the original can't be found");

@@ -43,7 +43,8 @@ fn requests(state: ClusterState) -> BTreeMap<&'static str, Request> {
     let table = ReplicationFactor::new(3).expect("valid");
     let bucket = Bucket::new("b").expect("valid");
     let vnode = VnodeId { table, partition: PartitionId::new(0) };
-    let (purge, after) = (PurgeNumber::default(), None);
+    let purge = PurgeNumber::default();
+    let after = None;
     let carried = Carried { record: Bytes::new(), purge };
     let sent_away = Change { leave: [id(1)].into(), ..Change::default() };
     let later = vec![

@@ -115,7 +115,8 @@ impl Handover {
         layout: &Arc<Layout>,
         vnodes: Vec<VnodeId>,
     ) -> bool {
-        let (release, at) = (Arc::clone(self), Arc::clone(layout));
+        let release = Arc::clone(self);
+        let at = Arc::clone(layout);
         let dropping = async move { release.drop_for_good(&at, &vnodes).await };
         let dropped = self.runtime.tasks.in_foreground(dropping).await;
         // The drop fails if the ring has changed, a backup pauses removals, or the disk fails. Disk failures are
@@ -299,7 +300,9 @@ impl Handover {
         let Answer::Lacks(lacking) = self.reach.ask_holder(layout, peer, request).await? else {
             return Err(PeerFailure::WrongAnswer.into());
         };
-        let (mut records, mut size, mut bytes) = (Vec::new(), 0, entries.len() as u64 * 32);
+        let mut records = Vec::new();
+        let mut size = 0;
+        let mut bytes = entries.len() as u64 * 32;
         let places: Vec<Place> = lacking.into_iter().map(|path| Place::new(from, path)).collect();
         for (index, place) in places.iter().enumerate() {
             warm_ahead(&self.replica, index, &places).await;
@@ -335,7 +338,8 @@ impl Handover {
             records.iter_mut().for_each(|(_, carried)| carried.purge = PurgeNumber::default());
         }
         // The partition is not purged until this node has dropped the vnode, so these records can't predate a purge.
-        let (source, deadline) = (RecordSource::Unpurged, self.reach.holder_deadline());
+        let source = RecordSource::Unpurged;
+        let deadline = self.reach.holder_deadline();
         let records = &records;
         let give = |layout: Arc<Layout>| async move {
             self.reach.give(&layout.stamp, (peer, vnode), source, records.clone(), deadline).await

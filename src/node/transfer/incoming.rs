@@ -202,7 +202,8 @@ impl Incoming {
     /// The bytes received in the current transition. The remaining time is computed from them, so the vnodes from before a
     /// restart count with the mean size of the later ones.
     pub(crate) fn bytes_with_earlier_runs(&self) -> u64 {
-        let (bytes, earlier) = (self.bytes(), self.copied_earlier.load(Ordering::Relaxed));
+        let bytes = self.bytes();
+        let earlier = self.copied_earlier.load(Ordering::Relaxed);
         let mean = bytes.checked_div(self.copied().saturating_sub(earlier));
         bytes + mean.unwrap_or(bytes) * earlier
     }
@@ -224,7 +225,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_vnodes_from_before_a_restart_count_as_received_bytes() {
-        let (store, mut batch) = (MemoryStore::new(Durability::Sync), Batch::default());
+        let store = MemoryStore::new(Durability::Sync);
+        let mut batch = Batch::default();
         let copied = TakenIn { has_bulk: true, ..TakenIn::new(id(0)) };
         let table = ReplicationFactor::try_from(3).unwrap();
         let vnode = |number| VnodeId { table, partition: PartitionId::new(number) };

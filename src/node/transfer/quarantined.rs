@@ -105,8 +105,10 @@ impl Refill {
             let peer = set.peer(replica);
             if let Some(carried) = self.take(&layout, peer, place).await? {
                 let deadline = Instant::now() + MERGE_TIMEOUT;
-                let (refill, place) = (Arc::clone(self), place.clone());
-                let (at, from) = (set.at, peer.id.clone());
+                let refill = Arc::clone(self);
+                let place = place.clone();
+                let at = set.at;
+                let from = peer.id.clone();
                 let merging = async move {
                     refill.replica.merge(&at, &place, carried, &from, deadline).await
                 };

@@ -79,7 +79,8 @@ impl Transfer {
     async fn receive_all(self: &Arc<Self>, report: &Report) -> Option<String> {
         let layout = self.layout.get().expect("only a serving node receives vnodes");
         let jobs = self.jobs(&layout);
-        let (mut open, mut done) = (None, 0);
+        let mut open = None;
+        let mut done = 0;
         let mut left = jobs.as_slice();
         let receivers = Moves::of(&layout.state).receivers().count() as u32;
         self.incoming.receivers.store(receivers, Ordering::Relaxed);
@@ -100,7 +101,8 @@ impl Transfer {
             let mut failure = None;
             // A task for each vnode lets a larger machine use more processors.
             let taken = together.iter().cloned().map(|job| {
-                let (transfer, layout) = (Arc::clone(self), Arc::clone(&layout));
+                let transfer = Arc::clone(self);
+                let layout = Arc::clone(&layout);
                 self.runtime
                     .tasks
                     .in_background(async move { transfer.receive(&layout, &job).await })
@@ -292,7 +294,8 @@ impl Transfer {
         let file_bytes =
             (self.runtime.settings.max_in_flight_bytes / FILES_IN_MEMORY).min(LARGEST_FILE);
         // `after` moves only once the records before it are stored.
-        let (mut fetched, mut merged_since) = (after.clone(), 0);
+        let mut fetched = after.clone();
+        let mut merged_since = 0;
         loop {
             let to = Some(vnode.table);
             let max_bytes = page_bytes(match self.is_beside_clients(&pace) {
@@ -326,7 +329,8 @@ impl Transfer {
             self.take_records(layout, vnode, records, peer, &mut pace).await?;
             let Some(last) = fetched.clone() else { return Ok(()) };
             if bulk.as_ref().is_none_or(|bulk| bulk.memory_bytes() == 0) {
-                (*after, merged_since) = (Some(last.clone()), 0);
+                *after = Some(last.clone());
+                merged_since = 0;
                 self.keep_cursor(layout, vnode, (table, last)).await?;
             }
         }

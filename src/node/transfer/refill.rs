@@ -117,7 +117,9 @@ impl Refill {
                 Some("copied folders are still pushing their records".into()),
             );
         }
-        let (mut left, mut checked, mut fetched) = (None, 0, 0);
+        let mut left = None;
+        let mut checked = 0;
+        let mut fetched = 0;
         for (done, vnode) in incomplete.iter().copied().enumerate() {
             if *self.runtime.phase.borrow() != Phase::Serving {
                 break;
@@ -129,7 +131,8 @@ impl Refill {
             let before = fetched;
             // The size of a vnode is unknown, so only the count moves within a large one.
             let mut advance = |page: PageCounts| {
-                (checked, fetched) = (checked + page.checked, fetched + page.fetched);
+                checked += page.checked;
+                fetched += page.fetched;
                 let counts = format!("{checked} checked, {fetched} fetched");
                 let work = format!("looking for records that it lacks ({counts})");
                 report.progress(&work, done, incomplete.len());
@@ -252,7 +255,8 @@ impl Refill {
         let max_bytes = self.runtime.instruments.page_bytes(PAGE_BYTES) as u32;
         let (request, up_to, own) = match self.own_page(vnode, after.as_ref(), max_bytes).await {
             Some(OwnPage { keys, hashes, up_to: end }) => {
-                let (known, up_to) = (packed(&hashes), end.clone());
+                let known = packed(&hashes);
+                let up_to = end.clone();
                 (Request::PageOfOtherRecords { vnode, after, up_to, max_bytes, known }, end, keys)
             }
             None => (Request::Page { vnode, after, max_bytes, to: None }, None, Vec::new()),
@@ -272,7 +276,8 @@ impl Refill {
         after: Option<&KeyPath>,
         max_bytes: u32,
     ) -> Option<OwnPage> {
-        let (store, range) = (&self.disk.store, records_between(vnode, after, None));
+        let store = &self.disk.store;
+        let range = records_between(vnode, after, None);
         let page = store.scan(Space::Records, range, page_of(max_bytes)).await.ok()?;
         let up_to = match page.next {
             Some(_) => Some(parse_record_key(&page.entries.last()?.0).ok()?.1),

@@ -155,7 +155,8 @@ impl Transfer {
 
 /// Whether this node receives a vnode that it still has from an earlier layout.
 pub(super) fn is_resumed(layout: &Layout, vnode: VnodeId) -> bool {
-    let (me, transition) = (layout.this(), layout.state.transition.as_ref());
+    let me = layout.this();
+    let transition = layout.state.transition.as_ref();
     transition.into_iter().flat_map(|transition| &transition.resumed).any(|former| {
         (&former.node, former.incarnation) == (&me.id, me.incarnation)
             && former.bucket.is_none()

@@ -141,8 +141,8 @@ impl Source {
     ) -> Reply {
         self.refuse_as_source(vnode)?;
         self.replica.trees.refuse_unready(vnode)?;
-        let (purge, promised) =
-            (self.replica.vnodes.purge_number(vnode), self.replica.vnodes.promised_purge(vnode));
+        let purge = self.replica.vnodes.purge_number(vnode);
+        let promised = self.replica.vnodes.promised_purge(vnode);
         let page = self.digests_in(vnode, ranges(), after).await;
         let (mut entries, next) = page.map_err(|_| Refusal::StoreFailed)?;
         let layout = self.layout.get().expect("only a node in a layout is asked");
@@ -165,8 +165,8 @@ impl Source {
     /// Otherwise returns `None`.
     async fn same_root(&self, vnode: VnodeId, root: u64) -> Option<SameRoot> {
         self.refuse_as_source(vnode).ok()?;
-        let (purge, promised) =
-            (self.replica.vnodes.purge_number(vnode), self.replica.vnodes.promised_purge(vnode));
+        let purge = self.replica.vnodes.purge_number(vnode);
+        let promised = self.replica.vnodes.promised_purge(vnode);
         let had_root = || {
             let layout = self.layout.get();
             let past_roots = &self.replica.past_roots;
@@ -229,7 +229,8 @@ impl Source {
         let range = records_between(vnode, after.as_ref(), None);
         let page = self.disk.store.scan(Space::Deletes, range, PAGE).await;
         let page = page.map_err(|_| Refusal::StoreFailed)?;
-        let (mut places, mut last) = (Vec::new(), None);
+        let mut places = Vec::new();
+        let mut last = None;
         for (key, value) in &page.entries {
             let Ok((_, path)) = parse_record_key(key) else { continue };
             last = Some(path.clone());

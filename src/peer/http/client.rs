@@ -105,7 +105,8 @@ impl HttpTransport {
     fn new_peer(&self, address: &PeerAddress) -> Arc<Peer> {
         let mut jitter = self.jitter.lock();
         let jitter = StdRng::from_rng(&mut *jitter);
-        let (place, options) = (self.names.place(address), Arc::clone(&self.options));
+        let place = self.names.place(address);
+        let options = Arc::clone(&self.options);
         let requires_proof = Arc::clone(&self.requires_proof);
         Peer::new(address.clone(), place, options, requires_proof, self.runtime.clone(), jitter)
     }
@@ -136,7 +137,8 @@ impl Transport for HttpTransport {
     }
 
     fn places_of(&self, address: &PeerAddress) -> BoxFuture<'static, Vec<PeerAddress>> {
-        let (place, address) = (self.names.place(address), address.clone());
+        let place = self.names.place(address);
+        let address = address.clone();
         Box::pin(async move {
             match tokio::time::timeout(LOOK_UP_WITHIN, place.find()).await {
                 Ok(Ok(FoundAddresses::Now(sockets) | FoundAddresses::Before(sockets, _)))

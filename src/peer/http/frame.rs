@@ -119,7 +119,9 @@ pub fn parse(buffer: &mut BytesMut, max_payload: usize) -> Result<Parsed, FrameE
         return Ok(Parsed::Partial(HEAD_BYTES));
     }
     let mut head = &buffer[..HEAD_BYTES];
-    let (length, kind, correlation) = (head.get_u32(), head.get_u8(), head.get_u64());
+    let length = head.get_u32();
+    let kind = head.get_u8();
+    let correlation = head.get_u64();
     let expected = head.get_u32();
     let kind = FrameKind::from_byte(kind).ok_or(FrameError::UnknownKind(kind))?;
     let size = usize::try_from(length).ok().filter(|size| *size <= max_payload);

@@ -322,7 +322,8 @@ impl Link {
     }
 
     fn note_end(&self, peer: &Peer, end: Option<ConnectionEnd>) -> Attended {
-        let (to, lane) = (peer.address(), self.lane.name());
+        let to = peer.address();
+        let lane = self.lane.name();
         match end {
             Some(ConnectionEnd::Wrong(error)) => {
                 tracing::warn!(%to, lane, %error, "ended a connection");

@@ -271,7 +271,8 @@ impl Service {
         }
         match credentials.accept_peer(stream, newcomer).await {
             Ok((stream, node)) => {
-                let (caller, standing) = (Caller::Proven(node.id), Some(node.standing));
+                let caller = Caller::Proven(node.id);
+                let standing = Some(node.standing);
                 Some((stream, Sender { caller, standing }, None))
             }
             Err(error) => {

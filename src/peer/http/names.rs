@@ -117,7 +117,8 @@ impl fmt::Debug for Names {
 impl SharedName {
     /// Starts a look-up of a name, or joins the one in progress.
     fn seek(self: &Arc<Self>, name: &Arc<Name>, port: u16) -> Lookup {
-        let (mut is_new, mut ended) = (false, 0);
+        let mut is_new = false;
+        let mut ended = 0;
         name.state.send_if_modified(|state| {
             is_new = !std::mem::replace(&mut state.is_sought, true);
             ended = state.ended;
@@ -178,7 +179,8 @@ impl Name {
                 tracing::warn!(host = self.host, "looking up a peer's name takes seconds");
             }
             state.ended += 1;
-            (state.is_sought, state.is_slow) = (false, is_slow);
+            state.is_sought = false;
+            state.is_slow = is_slow;
             state.failure = match found {
                 Ok(found) => {
                     state.last = Some(found);

@@ -124,7 +124,8 @@ impl Link {
 
 /// Picks a duration from `range`. Draws no random number if the range has only one value.
 fn within(range: &RangeInclusive<Duration>, random: &mut StdRng) -> Duration {
-    let (least, most) = (*range.start(), *range.end());
+    let least = *range.start();
+    let most = *range.end();
     let spread = most.saturating_sub(least);
     let share = if spread.is_zero() { 0.0 } else { random.random_range(0.0..=1.0) };
     least + spread.mul_f64(share)

@@ -209,7 +209,8 @@ fn one_seed_gives_one_run() {
             pair.network.delay(&pair.b, &pair.a, Duration::ZERO..=2 * SECOND);
             let began = Instant::now();
             let calls = (0..100).map(|number| {
-                let (call, outcomes) = (pair.call(), Arc::clone(&outcomes));
+                let call = pair.call();
+                let outcomes = Arc::clone(&outcomes);
                 tokio::spawn(async move {
                     let result = call.await;
                     let outcome = (number, result, began.elapsed());

@@ -190,7 +190,8 @@ mod tests {
     fn a_directory_covers_a_start_only_up_to_its_recorded_end() {
         let ends = vec![mark(4, 40, 900), mark(3, 30, 500)];
         let history = ends.iter().map(|end| end.start).collect();
-        let (http, software) = (String::new(), String::new());
+        let http = String::new();
+        let software = String::new();
         let hello = Hello { boot: BootNumber::new(5), nonce: 50, history, http, software };
         let report = StartReport { ends, ..StartReport::default() };
         for (seen, is_covered) in [

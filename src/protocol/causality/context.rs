@@ -98,7 +98,8 @@ impl Context {
         }
         let mut joined: SmallVec<Run, 3> =
             SmallVec::with_capacity(self.runs.len() + other.runs.len());
-        let (mut ours, mut theirs) = (self.runs.iter().peekable(), other.runs.iter().peekable());
+        let mut ours = self.runs.iter().peekable();
+        let mut theirs = other.runs.iter().peekable();
         while let Some(next) = match (ours.peek(), theirs.peek()) {
             (Some(a), Some(b)) if a <= b => ours.next(),
             (Some(_), None) => ours.next(),
@@ -186,7 +187,8 @@ impl Context {
             self.runs.insert(start, new);
             return true;
         }
-        let (first, last) = (self.runs[start], self.runs[start + touched - 1]);
+        let first = self.runs[start];
+        let last = self.runs[start + touched - 1];
         if first.contains(&new) {
             return false;
         }

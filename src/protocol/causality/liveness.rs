@@ -57,7 +57,8 @@ impl<E: Entry> Survivors<E> {
     /// [`Liveness::at`], it keeps every version, and may be stored. A merge never brings a content back.
     #[must_use]
     pub fn freed(&self) -> Self {
-        let (mut freed, expiry_ms) = (self.clone(), self.last_expiry_ms().unwrap_or_default());
+        let mut freed = self.clone();
+        let expiry_ms = self.last_expiry_ms().unwrap_or_default();
         for version in freed.versions.iter_mut().filter(|it| it.head().has_expired(expiry_ms)) {
             *version = version.expired();
         }

@@ -41,7 +41,8 @@ impl VersionHead {
             let dated_s = self.expires_ms / 1_000 + 1;
             return Modified { shown_s: dated_s, dated_s };
         }
-        let (second, dated_s) = (self.stamp.wall_ms() / 1_000, dated_s(self.stamp));
+        let second = self.stamp.wall_ms() / 1_000;
+        let dated_s = dated_s(self.stamp);
         let has_begun = dated_s <= now_ms / 1_000;
         Modified { shown_s: if has_begun { dated_s } else { second }, dated_s }
     }
@@ -73,7 +74,9 @@ mod tests {
         fn no_later_change_has_a_date_that_was_shown(
             steps in vec((any::<bool>(), 0u64..1_500, 0u64..2_000), 1..40),
         ) {
-            let (mut clock, mut record, mut now_ms) = (Hlc::default(), Record::default(), 5_000);
+            let mut clock = Hlc::default();
+            let mut record = Record::default();
+            let mut now_ms = 5_000;
             let mut shown_s = 0;
             for (is_write, wait_ms, life_ms) in steps {
                 now_ms += wait_ms;

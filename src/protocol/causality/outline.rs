@@ -190,7 +190,8 @@ mod tests {
 
     #[test]
     fn a_record_without_bodies_is_compared_and_merged_like_the_whole_one() {
-        let (mut ours, mut theirs) = (Record::absent(), Record::absent());
+        let mut ours = Record::absent();
+        let mut theirs = Record::absent();
         let first = written(&mut ours, 1, "abc");
         let second = written(&mut theirs, 2, "defgh");
         let (mut bare, mut lengths) = ours.without_bodies();

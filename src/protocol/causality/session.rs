@@ -182,7 +182,9 @@ mod tests {
     proptest! {
         #[test]
         fn tokens_of_an_exact_bucket_hold_for_any_key_and_sort_by_revision(one in 0..1_u64 << 53, shift in 0..53) {
-            let (own, group, other) = (path("b", "any"), GroupId::new(3), one >> shift);
+            let own = path("b", "any");
+            let group = GroupId::new(3);
+            let other = one >> shift;
             let token = |revision| seal(1).for_bucket(&own.bucket, group, revision);
             prop_assert_eq!(open(1, &token(one), &own), Some(Session::OfBucket(group, one)));
             prop_assert_eq!(open(1, &token(one), &path("other", "any")), None);

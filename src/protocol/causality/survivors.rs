@@ -174,7 +174,8 @@ fn find<E: Entry>(versions: &[E], dot: Dot) -> Result<usize, usize> {
 /// content wins. Any other difference means that the dot wrongly names two writes. Then the greater checksum wins, with
 /// the other fields as tie-breakers.
 fn settle<E: Entry>(mine: &mut E, theirs: &E, merge: &mut Merge) {
-    let (my_head, their_head) = (mine.head(), theirs.head());
+    let my_head = mine.head();
+    let their_head = theirs.head();
     if my_head == their_head {
         return;
     }

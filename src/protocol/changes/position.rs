@@ -195,7 +195,8 @@ mod tests {
         let [bucket, other] = ["b", "c"].map(|name| Bucket::new(name).expect("valid"));
         let stamp = ChangeStamp { start: 7, count: 50_000_000 };
         let stamps = (0..5).map(|disk| (DataIncarnation::new(disk).into(), stamp)).collect();
-        let (origin, phase) = (FeedOrigin([1; 8]), FeedPhase::Behind);
+        let origin = FeedOrigin([1; 8]);
+        let phase = FeedPhase::Behind;
         let mut position =
             FeedPosition { origin, stamps: Stamps(stamps), phase, witnesses: Witnesses::new() };
         let without_witnesses = position.seal(&bucket, b"a/");

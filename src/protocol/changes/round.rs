@@ -228,7 +228,8 @@ impl FeedRound {
                 {
                     page.stamps.0.insert(*disk, since.previous());
                     // This round did not list that entry, so the next page needs a new round.
-                    (page.is_full, page.is_stuck) = (false, true);
+                    page.is_full = false;
+                    page.is_stuck = true;
                 }
             }
         }

@@ -86,7 +86,8 @@ struct Splice {
 impl Splice {
     fn between(old: &[u8], new: &Bytes) -> Self {
         let head = new.slice(..HEAD_BYTES.min(new.len()));
-        let (old, new) = (old.get(head.len()..).unwrap_or_default(), new.slice(head.len()..));
+        let old = old.get(head.len()..).unwrap_or_default();
+        let new = new.slice(head.len()..);
         let is_same = |(old, new): &(&u8, &u8)| old == new;
         let front = old.iter().zip(&new).take_while(is_same).count();
         let back = old[front..].iter().rev().zip(new[front..].iter().rev());
@@ -105,7 +106,8 @@ impl Splice {
 impl StateDelta {
     /// The delta from one state to a later one. `None` if the later state has to be used whole.
     pub fn between(base: &StampedState, result: &StampedState) -> Option<Self> {
-        let (old, new) = (&*base.state, &*result.state);
+        let old = &*base.state;
+        let new = &*result.state;
         // A delta can't remove a field, so it never leads back to an earlier state.
         if old.recovery != new.recovery || old.epoch >= new.epoch {
             return None;
@@ -132,7 +134,8 @@ impl StateDelta {
     /// Builds the resulting state. `None` unless `base` is this delta's base, and the result is valid.
     pub fn apply(&self, base: &StampedState) -> Option<StampedState> {
         let mut state = (base.stamp == self.base).then(|| ClusterState::clone(&base.state))?;
-        (state.epoch, state.layout_version) = (self.result.epoch, self.layout_version);
+        state.epoch = self.result.epoch;
+        state.layout_version = self.layout_version;
         state.nodes = self.nodes.clone().unwrap_or(state.nodes);
         state.tables = self.tables.clone().unwrap_or(state.tables);
         state.former = self.former.clone().unwrap_or(state.former);
@@ -140,7 +143,8 @@ impl StateDelta {
         let running = state.transition.take();
         if let Some(TransitionDelta { plan, phase, buckets }) = &self.transition {
             let mut transition = plan.clone().or(running)?;
-            (transition.phase, transition.buckets) = (*phase, state.buckets.clone());
+            transition.phase = *phase;
+            transition.buckets = state.buckets.clone();
             per_bucket::apply(&mut transition.buckets, buckets.iter().cloned());
             state.transition = Some(transition);
         }

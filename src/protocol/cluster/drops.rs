@@ -95,7 +95,8 @@ impl Drops {
     }
 
     fn finish(&mut self, bucket: &Bucket) {
-        (self.finished, self.running) = (self.finished + 1, None);
+        self.finished += 1;
+        self.running = None;
         self.names.entry(bucket.clone()).or_default().number = self.finished;
         if self.names.len() > MAX_NAMES
             && let Some((oldest, &name)) = self.names.iter().min_by_key(|(_, name)| name.number)
@@ -280,7 +281,8 @@ mod tests {
 
     #[test]
     fn only_the_end_of_the_drop_opens_its_bucket() {
-        let (b, c) = (bucket("b"), bucket("c"));
+        let b = bucket("b");
+        let c = bucket("c");
         let state = begun(&closed(&formed(), &b).expect("open"), &b).expect("begins");
         let state: ClusterState = postcard::from_bytes(&written(&state)).expect("decodes");
         assert!(state.features.is_closed(&b) && !state.features.is_closed(&c));
@@ -293,7 +295,8 @@ mod tests {
 
     #[test]
     fn a_drop_removes_all_properties_and_moves_the_bucket_back_before_it_opens() {
-        let (b, state) = (bucket("b"), made_exact(&formed(), "b"));
+        let b = bucket("b");
+        let state = made_exact(&formed(), "b");
         let own = BucketProperties { n: ReplicationFactor::new(1).ok(), ..<_>::default() };
         let change = Change { buckets: [(b.clone(), Some(own))].into(), ..Change::default() };
         let state =

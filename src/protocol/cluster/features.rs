@@ -452,7 +452,8 @@ pub(super) mod tests {
 
     pub(crate) fn formed() -> ClusterState {
         let id = NodeId::new("a").expect("valid");
-        let (zone, weight) = (Zone::default(), Weight::default());
+        let zone = Zone::default();
+        let weight = Weight::default();
         let founder = Founder { id: id.clone(), peer: "a:1".into(), zone, weight };
         let partitions = PartitionCount::new(16).expect("a power of two");
         let terms = FoundingTerms::new(vec![founder], partitions, Default::default());
@@ -470,7 +471,8 @@ pub(super) mod tests {
 
     #[test]
     fn the_level_rises_and_never_falls() {
-        let (first, second) = (FeatureLevel::OLDEST, Release::THIS.level);
+        let first = FeatureLevel::OLDEST;
+        let second = Release::THIS.level;
         let state = formed();
         assert_eq!(state.features.level(), first);
         let up = raised(&state, second).expect("higher");
@@ -533,7 +535,8 @@ pub(super) mod tests {
 
     #[test]
     fn a_state_whose_tables_place_no_keys_is_refused() {
-        let (state, partitions) = (formed(), PartitionCount::new(32).expect("a power of two"));
+        let state = formed();
+        let partitions = PartitionCount::new(32).expect("a power of two");
         let lacking = ClusterState { tables: Vec::new(), ..state.clone() };
         let nameless = ClusterState { nodes: Vec::new(), ..state.clone() };
         for wrong in [lacking, nameless, ClusterState { partitions, ..state }] {

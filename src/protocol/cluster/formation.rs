@@ -466,7 +466,8 @@ mod tests {
 
     #[test]
     fn a_founder_finds_a_cluster_that_has_grown_since() {
-        let (founders, grown) = (terms(&["a", "b"]), terms(&["a", "b", "c"]));
+        let founders = terms(&["a", "b"]);
+        let grown = terms(&["a", "b", "c"]);
         let formed = |terms: &FoundingTerms| Offer {
             promised: Some(ClusterId::new(5)),
             is_formed: true,
@@ -510,7 +511,8 @@ mod tests {
     #[test]
     fn a_restarted_node_keeps_its_promise() {
         let terms = terms(&["a", "b"]);
-        let (mut a, mut b) = (formation("a", &terms, 1), formation("b", &terms, 2));
+        let mut a = formation("a", &terms, 1);
+        let mut b = formation("b", &terms, 2);
         a.take(&b.offer()).expect("same terms");
         b.take(&a.offer()).expect("same terms");
         let promised = promise(&mut a);

@@ -95,7 +95,8 @@ pub(super) fn changes<V: Clone + PartialEq>(
     before: &BTreeMap<Bucket, V>,
     after: &BTreeMap<Bucket, V>,
 ) -> BucketChanges<V> {
-    let (mut old, mut new) = (before.iter().peekable(), after.iter().peekable());
+    let mut old = before.iter().peekable();
+    let mut new = after.iter().peekable();
     let mut changes = Vec::new();
     loop {
         let order = match (old.peek(), new.peek()) {

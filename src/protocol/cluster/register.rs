@@ -174,7 +174,8 @@ impl Proposal {
                 {
                     // Propose the previously accepted state instead of our own, because it may have been decided
                     // already.
-                    (self.bound_to, self.value) = (Some(ballot), state);
+                    self.bound_to = Some(ballot);
+                    self.value = state;
                 }
             }
             Vote::Accepted if self.is_accepting => drop(self.accepted.insert(from.clone())),

@@ -120,7 +120,8 @@ impl NewCluster {
         let mut founders: Vec<Founder> = needed.iter().map(|id| found[id].0.clone()).collect();
         for founder in &mut founders {
             if let Some(node) = base.all_nodes().find(|node| node.id == founder.id) {
-                (founder.zone, founder.weight) = (node.zone.clone(), node.weight);
+                founder.zone = node.zone.clone();
+                founder.weight = node.weight;
             }
         }
         if founders.iter().all(|founder| founder.weight == Weight::ZERO) {

@@ -192,7 +192,8 @@ impl Features {
         let mut sites = self.sites().clone();
         let result = change(&mut sites);
         if sites != *self.sites {
-            let (before, after) = (self.sites.links(), sites.links());
+            let before = self.sites.links();
+            let after = sites.links();
             self.set(SITES, &sites);
             self.sites = Arc::new(sites);
             self.change_site_history(|history| {
@@ -230,7 +231,8 @@ pub fn with_sites(
     bucket: &Bucket,
     change: Option<&SiteListChange>,
 ) -> Result<ClusterState, ChangeError> {
-    let (sites, kind) = (state.features.sites(), Arrangement::of(state, bucket));
+    let sites = state.features.sites();
+    let kind = Arrangement::of(state, bucket);
     let present = sites.list_of(bucket);
     let Some(change) = change.filter(|change| change.after != present) else { return next };
     let is_known = |(name, cluster): (_, &ClusterId)| {

@@ -504,7 +504,8 @@ impl Features {
 impl ClusterState {
     /// Removes the admin tokens of nodes that have left the cluster.
     pub(super) fn without_strangers(mut self) -> Self {
-        let (nodes, transition) = (&self.nodes, &self.transition);
+        let nodes = &self.nodes;
+        let transition = &self.transition;
         let is_there = |id: &NodeId| {
             let joins = transition.as_ref().is_some_and(|transition| transition.node(id).is_some());
             joins || nodes.iter().any(|node| node.id == *id && node.role != super::Role::Lost)

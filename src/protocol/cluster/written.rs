@@ -60,9 +60,12 @@ impl<'de> Visitor<'de> for Fields {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut from: A) -> Result<ClusterState, A::Error> {
-        let (cluster, recovery) = (next(&mut from)?, next(&mut from)?);
-        let (epoch, layout_version) = (next(&mut from)?, next(&mut from)?);
-        let (partitions, factor): (_, u8) = (next(&mut from)?, next(&mut from)?);
+        let cluster = next(&mut from)?;
+        let recovery = next(&mut from)?;
+        let epoch = next(&mut from)?;
+        let layout_version = next(&mut from)?;
+        let partitions = next(&mut from)?;
+        let factor: u8 = next(&mut from)?;
         let replication_factor =
             ReplicationFactor::new(factor & !HAS_MORE).map_err(A::Error::custom)?;
         let state = ClusterState {

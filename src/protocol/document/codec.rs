@@ -68,7 +68,8 @@ impl DocumentState {
         let slots = reader.sorted(
             |(id, _)| *id,
             |StateReader { bytes, .. }| {
-                let (id, actor) = (bytes.u64()?, ActorId::new(bytes.u64()?));
+                let id = bytes.u64()?;
+                let actor = ActorId::new(bytes.u64()?);
                 Ok((id, Slot { time: bytes.varint()?, actor }))
             },
         )?;
@@ -255,13 +256,16 @@ impl StateReader<'_> {
     }
 
     fn running_sum(&mut self, slot_time: u64) -> Result<RunningSum, Malformed> {
-        let (time, low, high) = (self.time(slot_time)?, self.signed()?, self.signed()?);
+        let time = self.time(slot_time)?;
+        let low = self.signed()?;
+        let high = self.signed()?;
         Ok(RunningSum { time, total: (i128::from(high) << 64).wrapping_add(low.into()) })
     }
 
     fn share(&mut self) -> Result<CounterShare, Malformed> {
         let (first, slot_time) = self.write_time()?;
-        let (sum, cut) = (self.running_sum(slot_time)?, self.running_sum(slot_time)?);
+        let sum = self.running_sum(slot_time)?;
+        let cut = self.running_sum(slot_time)?;
         let repeats =
             self.sorted(|(time, _)| *time, |it| Ok((it.time(slot_time)?, it.signed()?)))?;
         Ok(CounterShare { first, sum, cut, repeats: BTreeMap::from_iter(repeats) })

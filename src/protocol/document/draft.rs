@@ -145,7 +145,8 @@ pub fn context_holds(record: &Record, context: &Context, now_ms: u64) -> bool {
 /// [`DocumentError::Invalid`] and [`DocumentError::TooLarge`].
 pub fn check_document(source: &[u8], most_bytes: usize) -> Result<(), DocumentError> {
     // These numbers take as many bytes in the stored state as the real ones.
-    let (actor, now_ms) = (ActorId::new(u64::MAX), 1 << 41);
+    let actor = ActorId::new(u64::MAX);
+    let now_ms = 1 << 41;
     let writer = DocumentWriter { actor, new_slot: u64::MAX, now_ms, ttl: None };
     let mut draft = DocumentDraft::open(&Record::absent(), writer)?;
     let change = DocumentChange::Put(parse_document(source)?);
@@ -247,7 +248,8 @@ impl DocumentDraft {
             DocumentChange::Touch => {}
             DocumentChange::Delete => {
                 self.state.root.clear();
-                (self.fields, self.expires_ms) = (Fields::new(), None);
+                self.fields = Fields::new();
+                self.expires_ms = None;
             }
         }
         if let Some(intent) = write.intent {

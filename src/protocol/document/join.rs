@@ -27,7 +27,8 @@ impl DocumentState {
         }
         yielding::settle(&mut siblings);
         let is_deleted = record.is_deleted_beside_yielding();
-        let (mut states, mut expired) = (Vec::new(), Vec::new());
+        let mut states = Vec::new();
+        let mut expired = Vec::new();
         for (head, state) in siblings {
             if is_deleted {
                 expired.push((EXPIRED_AT_ONCE_MS, state));
@@ -119,7 +120,8 @@ impl Field {
 
 /// Merges two sorted lists of parts. Drops a part if one side has seen it but no longer holds it.
 fn join_parts<P: FieldPart>(ours: Vec<P>, theirs: Vec<P>, seen: SeenSlots<'_>) -> Vec<P> {
-    let (mut ours, mut theirs) = (ours.into_iter().peekable(), theirs.into_iter().peekable());
+    let mut ours = ours.into_iter().peekable();
+    let mut theirs = theirs.into_iter().peekable();
     let mut joined = Vec::with_capacity(ours.len().max(theirs.len()));
     loop {
         let order = match (ours.peek(), theirs.peek()) {
@@ -160,7 +162,8 @@ impl FieldPart for CounterShare {
     }
 
     fn join(&mut self, other: Self) {
-        (self.sum, self.cut) = (self.sum.max(other.sum), self.cut.max(other.cut));
+        self.sum = self.sum.max(other.sum);
+        self.cut = self.cut.max(other.cut);
         self.repeats.extend(other.repeats);
         self.repeats.retain(|time, _| *time > self.cut.time);
     }

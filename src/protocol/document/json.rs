@@ -107,7 +107,8 @@ impl Json {
 /// Whether two canonical texts differ at most in how their numbers are written.
 fn are_equal(mut one: &str, mut other: &str) -> bool {
     while !one.is_empty() && !other.is_empty() {
-        let (mine, theirs) = (take_token(&mut one), take_token(&mut other));
+        let mine = take_token(&mut one);
+        let theirs = take_token(&mut other);
         if mine != theirs
             && !(is_number(mine) && is_number(theirs) && are_equal_numbers(mine, theirs))
         {
@@ -255,8 +256,10 @@ pub(super) fn parse_object(
 
 /// Checks the limits that bound the parser's recursion and memory. `text` must be valid JSON.
 fn check_shape(text: &str, kind: &SourceKind) -> Result<(), DocumentLimit> {
-    let (mut level, mut outermost_array) = (0, None);
-    let (mut outside_arrays, mut in_element) = (0, 0);
+    let mut level = 0;
+    let mut outermost_array = None;
+    let mut outside_arrays = 0;
+    let mut in_element = 0;
     for byte in outside_strings(text) {
         if outermost_array == Some(level) && matches!(byte, b',' | b']') {
             in_element = 0;

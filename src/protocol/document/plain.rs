@@ -87,7 +87,8 @@ pub(crate) fn edit_with_note(
     if note.is_some_and(FieldNote::has_failed) {
         return Ok(EditOutcome { result: None, note });
     }
-    let (text, mut value) = (json::text_of(&fields), value.unwrap_or_default());
+    let text = json::text_of(&fields);
+    let mut value = value.unwrap_or_default();
     DocumentSize::of(&fields).check(DocumentSize { bytes: value.body.len(), objects: 0 })?;
     if text.len() > most_bytes.max(value.body.len()) {
         return Err(DocumentLimit::StoredBytes.into());
@@ -190,7 +191,8 @@ pub(super) fn find<'a>(
     document: &'a Fields,
     path: &Pointer,
 ) -> Result<Option<&'a Json>, DocumentError> {
-    let ((parents, name), mut fields) = (path.split(), document);
+    let (parents, name) = path.split();
+    let mut fields = document;
     for (index, parent) in parents.iter().enumerate() {
         match fields.get(parent) {
             None => return Ok(None),

@@ -59,9 +59,11 @@ impl DocumentState {
         let mut all = std::mem::take(&mut self.receipts);
         all.sort_by_key(|receipt| std::cmp::Reverse(receipt.at));
         all.dedup_by(|copy, kept| kept.take_copy(copy));
-        let (mut writes, mut earlier) = (BTreeMap::new(), EarlierAttempts::new());
+        let mut writes = BTreeMap::new();
+        let mut earlier = EarlierAttempts::new();
         for receipt in all {
-            let (at, next) = (receipt.at, self.receipts.len());
+            let at = receipt.at;
+            let next = self.receipts.len();
             let latest =
                 *writes.entry((receipt.intent.key, receipt.intent.request)).or_insert(next);
             if latest == next {

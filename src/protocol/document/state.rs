@@ -207,7 +207,9 @@ impl Field {
 
     /// The latest whole array, followed by the added elements. An added element appears once, at its latest position.
     fn elements(&self) -> Vec<String> {
-        let (mut added, mut whole, mut elements) = (BTreeSet::new(), None, Vec::new());
+        let mut added = BTreeSet::new();
+        let mut whole = None;
+        let mut elements = Vec::new();
         for entry in self.entries.iter().rev() {
             match &entry.item {
                 Item::Added(_, element) if added.insert(element) => elements.push(element.clone()),

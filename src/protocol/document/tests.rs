@@ -63,7 +63,8 @@ fn named(write: DocumentWrite, key: u128, sender: Option<u64>) -> DocumentWrite 
 impl TestReplica {
     fn draft(&mut self) -> DocumentDraft {
         self.slots += 1;
-        let (actor, new_slot) = (ActorId::new(self.actor), self.actor << 32 | self.slots);
+        let actor = ActorId::new(self.actor);
+        let new_slot = self.actor << 32 | self.slots;
         let writer = DocumentWriter { actor, new_slot, now_ms: self.now_ms, ttl: None };
         DocumentDraft::open(&self.record, writer).unwrap()
     }
@@ -75,7 +76,8 @@ impl TestReplica {
         if !is_replay {
             draft.apply(write)?;
         }
-        let (new, seen) = (draft.finish(usize::MAX)?, self.record.context().clone());
+        let new = draft.finish(usize::MAX)?;
+        let seen = self.record.context().clone();
         self.record.update(&seen, new, HlcStamp::new(self.now_ms, 0), ActorId::new(self.actor), 0);
         Ok(is_replay)
     }

@@ -56,7 +56,8 @@ impl EraHead {
         self.ended.push((self.salt, revision));
         let kept = if era.has_all_members { REMEMBERED_ERAS } else { MAX_ERAS };
         self.ended.drain(..self.ended.len().saturating_sub(kept));
-        (self.salt, self.most_receipt_bytes) = (era.salt, era.most_receipt_bytes);
+        self.salt = era.salt;
+        self.most_receipt_bytes = era.most_receipt_bytes;
     }
 }
 

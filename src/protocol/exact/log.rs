@@ -156,7 +156,8 @@ impl StateHead {
     pub(super) fn to_snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot::default();
         let about = snapshot.mut_metadata();
-        (about.index, about.term) = (self.applied.index, self.applied.term);
+        about.index = self.applied.index;
+        about.term = self.applied.term;
         about.set_conf_state(self.members.to_raft());
         snapshot
     }
@@ -192,7 +193,8 @@ impl MemberLog {
         if entry.at.index != self.last().index + 1 {
             return false;
         }
-        let (index, bytes) = (entry.at.index, entry.bytes());
+        let index = entry.at.index;
+        let bytes = entry.bytes();
         if index > self.state.applied.index {
             self.unapplied_bytes += bytes;
             self.payloads.push_back(entry.payload);
@@ -200,7 +202,8 @@ impl MemberLog {
             self.applied_bytes += bytes;
         }
         self.slots.push_back(LogSlot { term: entry.at.term, bytes });
-        (self.stored.end, self.changed_from) = (index + 1, index + 1);
+        self.stored.end = index + 1;
+        self.changed_from = index + 1;
         true
     }
 
@@ -252,7 +255,8 @@ impl MemberLog {
         self.payloads.truncate((first.index - self.state.applied.index - 1) as usize);
         self.changed_from = self.changed_from.min(first.index);
         for entry in entries.iter().map(LogEntry::from_raft) {
-            let (term, bytes) = (entry.at.term, entry.bytes());
+            let term = entry.at.term;
+            let bytes = entry.bytes();
             self.unapplied_bytes += bytes;
             self.slots.push_back(LogSlot { term, bytes });
             self.payloads.push_back(entry.payload);
@@ -313,7 +317,8 @@ impl MemberLog {
             removed: [self.stored.start..kept.start, kept.end..self.stored.end],
             entries: (self.changed_from..kept.end).map(|index| self.entry(index)).collect(),
         };
-        (self.changed_from, self.stored) = (kept.end, kept);
+        self.changed_from = kept.end;
+        self.stored = kept;
         write
     }
 }
@@ -336,7 +341,8 @@ impl Storage for MemberLog {
         if low <= self.head.base.index {
             return Err(StorageError::Compacted.into());
         }
-        let (max_bytes, mut bytes) = (max_bytes.into().unwrap_or(u64::MAX), 0);
+        let max_bytes = max_bytes.into().unwrap_or(u64::MAX);
+        let mut bytes = 0;
         let fits = |index: &u64| {
             bytes += self.slots[self.place(*index)].bytes;
             *index == low || bytes <= max_bytes

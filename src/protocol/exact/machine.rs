@@ -224,7 +224,8 @@ impl StateMachine {
     /// Registers a request in its coordinator's session, and drops the receipts that the coordinator no longer waits
     /// for. Returns false if it no longer waits for this request either.
     fn enter_in_session(&mut self, request: &RequestNumber, time_ms: u64) -> bool {
-        let (session, name) = (request.session, RowName::Session(request.session));
+        let session = request.session;
+        let name = RowName::Session(request.session);
         let known = self.rows.get_mut(&name).and_then(|row| row.content.as_deref_mut());
         let (dated_ms, lowest, mut receipts) = match known {
             Some(StateRow::Session { lowest_open, .. }) if request.number < *lowest_open => {
@@ -327,7 +328,8 @@ impl StateMachine {
         self.head.revision += 1;
         let before = self.key(key);
         let stamp = stamp_after(&before, before.expires_ms);
-        let (revision, salt) = (self.head.revision, self.head.salt());
+        let revision = self.head.revision;
+        let salt = self.head.salt();
         let head = KeyHead { revision, stamp, salt, ..KeyHead::default() };
         self.replace(key, KeyState { head, value: None });
     }

@@ -309,7 +309,8 @@ impl GroupMember {
     /// Whether this member is the leader and may put the group to sleep. A member that is down does not keep the group
     /// awake: when it returns, its vote requests wake the others.
     fn may_send_to_sleep(&self) -> bool {
-        let (raft, last) = (&self.raw.raft, self.log().last().index);
+        let raft = &self.raw.raft;
+        let last = self.log().last().index;
         self.leads().is_some()
             && self.is_idle()
             && raft.lead_transferee.is_none()
@@ -322,7 +323,8 @@ impl GroupMember {
     }
 
     fn send_to_all(&mut self, body: &PacketBody) {
-        let (others, id) = (self.log().state().members.all(), self.id);
+        let others = self.log().state().members.all();
+        let id = self.id;
         others.into_iter().filter(|to| *to != id).for_each(|to| self.send_to(to, body.clone()));
     }
 
@@ -370,13 +372,16 @@ impl GroupMember {
         use MessageType::{
             MsgAppend, MsgHeartbeat, MsgHeartbeatResponse, MsgSnapshot, MsgTimeoutNow,
         };
-        let (kind, from, log) = (message.msg_type, MemberId(message.from), self.raw.store());
+        let kind = message.msg_type;
+        let from = MemberId(message.from);
+        let log = self.raw.store();
         // A removed member requests votes until its node notices the removal. Those requests must not wake the group.
         if kind != MsgHeartbeatResponse && log.state().members.contains(from) {
             self.is_asleep = false;
             self.quiet_ticks = if kind == MsgHeartbeat { self.quiet_ticks } else { 0 };
         }
-        let (raft, is_applying) = (&self.raw.raft, self.committed > log.state().applied.index);
+        let raft = &self.raw.raft;
+        let is_applying = self.committed > log.state().applied.index;
         let is_busy = is_applying || self.unwritten.needs_sync;
         match kind {
             MsgHeartbeat if message.term >= raft.term && message.commit > log.last().index => {
@@ -435,7 +440,8 @@ impl GroupMember {
         let term = self.leads().filter(|_| self.log().unapplied_bytes() <= BACKLOG_BYTES)?;
         let first = LogPosition { term, index: self.log().last().index + 1 };
         let entries = commands.into_iter().map(|data| Entry { data, ..Entry::default() }).collect();
-        let (msg_type, from) = (MessageType::MsgPropose, self.id.0);
+        let msg_type = MessageType::MsgPropose;
+        let from = self.id.0;
         self.raw.raft.step(Message { msg_type, from, entries, ..Message::default() }).ok()?;
         self.pump(None);
         Some(first)
@@ -551,7 +557,8 @@ impl GroupMember {
     /// Reports that the state with this head is stored. After a membership change it must also be fsynced, or a restart
     /// would revert to the old members.
     pub fn applied(&mut self, state: StateHead) {
-        let (index, before) = (state.applied.index, &self.log().state().members);
+        let index = state.applied.index;
+        let before = &self.log().state().members;
         let change = (*before != state.members).then(|| change_between(before, &state.members));
         let is_removed = !state.members.votes(self.id);
         self.raw.mut_store().set_state(state);

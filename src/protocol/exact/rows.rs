@@ -64,8 +64,8 @@ impl StateHead {
 
     /// Begins an era at a leader's time, in ms since 1970.
     pub(super) fn begin_era(&mut self, era: NewEra, time_ms: u64) {
-        let (generation, clock) =
-            (self.generation() as u32, ReceiptClock { ms: time_ms, wall_ms: time_ms });
+        let generation = self.generation() as u32;
+        let clock = ReceiptClock { ms: time_ms, wall_ms: time_ms };
         let first = || EraHead { generation, clock, ..EraHead::default() };
         self.era.get_or_insert_with(first).begin(era, self.revision);
         let least = era.least_revision.max(time_ms.saturating_mul(1_000));

@@ -137,7 +137,8 @@ pub(super) mod tests {
 
     /// The configurations that the group passes through, led by node 1, if `slow` never catches up.
     fn way(wanted: &WantedMembers, applicants: &[MemberId], slow: u128) -> Vec<GroupMembers> {
-        let (mut way, mut leader) = (vec![voting(&[1, 2, 3])], id(1));
+        let mut way = vec![voting(&[1, 2, 3])];
+        let mut leader = id(1);
         loop {
             let members = way.last().expect("it begins with one");
             match wanted.next_step(members, leader, applicants, |it| it.disk() != disk(slow)) {

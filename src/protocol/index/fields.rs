@@ -107,7 +107,8 @@ impl<'j> Visitor<'j> for FirstElements {
     }
 
     fn visit_seq<A: SeqAccess<'j>>(self, mut elements: A) -> Result<Self::Value, A::Error> {
-        let (mut first, mut has_more) = (Vec::new(), false);
+        let mut first = Vec::new();
+        let mut has_more = false;
         while let Some(element) = elements.next_element::<&RawValue>()? {
             has_more = first.len() == self.0;
             first.extend((!has_more).then_some(element.get()));

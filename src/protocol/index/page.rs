@@ -23,7 +23,8 @@ impl RowPage {
     /// A position can have one row per ring table. So the scan must read more rows than there are tables. Otherwise all
     /// scanned rows could be at position `next`, and paging would make no progress.
     pub fn of_scan(rows: Vec<(Bytes, bool)>, next: Option<&Bytes>, limit: usize) -> Self {
-        let (mut positions, mut last) = (Vec::new(), None);
+        let mut positions = Vec::new();
+        let mut last = None;
         for (position, is_live) in rows.into_iter().take_while(|(it, _)| Some(it) != next) {
             if is_live && positions.last() != Some(&position) {
                 if positions.len() == limit {

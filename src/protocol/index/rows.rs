@@ -33,8 +33,8 @@ impl IndexedValue {
         if !is_document {
             return record.versions().iter().filter_map(of).collect();
         }
-        let (expiries, mut all) =
-            (record.versions().iter().filter_map(Version::expires_ms), Vec::new());
+        let expiries = record.versions().iter().filter_map(Version::expires_ms);
+        let mut all = Vec::new();
         for time_ms in BTreeSet::from_iter(expiries.chain([EXPIRED_AT_ONCE_MS])) {
             let view = RecordView::of(record, ReadPolicy::Document, time_ms);
             all.extend(view.shown.versions().iter().filter_map(of));

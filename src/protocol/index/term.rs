@@ -238,7 +238,8 @@ impl ValueTerms {
         let Some(found) = text_of(value).and_then(|json| pick(json, &Vec::from_iter(paths))) else {
             return Self { by_index: vec![Vec::new(); indexes.len()], is_skipped: true };
         };
-        let (mut by_index, mut is_skipped) = (Vec::with_capacity(indexes.len()), false);
+        let mut by_index = Vec::with_capacity(indexes.len());
+        let mut is_skipped = false;
         let mut rest = found.as_slice();
         for index in indexes {
             let fields;

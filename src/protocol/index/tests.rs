@@ -84,7 +84,8 @@ proptest! {
         all in vec((scalars(), scalars(), vec(0_u8..3, 1..4)), 2)
     ) {
         let position = |(a, b, name): &(Json, Json, Vec<u8>)| term(&json!([1, a, b]).to_string()).position(&key(name));
-        let (one, other) = (&all[0], &all[1]);
+        let one = &all[0];
+        let other = &all[1];
         let naive = compare_naively(&one.0, &other.0).then(compare_naively(&one.1, &other.1)).then(one.2.cmp(&other.2));
         prop_assert_eq!(position(one).cmp(&position(other)), naive);
         prop_assert_eq!(key_at(&position(one)), Some(key(&one.2)));
@@ -94,7 +95,8 @@ proptest! {
     fn integers_of_any_length_sort_by_their_values(
         start in any::<i128>(), shift in 0_u32..127, step in -3_i128..3, zeros in 0_usize..400
     ) {
-        let (one, other) = (start >> shift, (start >> shift).saturating_add(step));
+        let one = start >> shift;
+        let other = (start >> shift).saturating_add(step);
         let written = |it: i128| if it == 0 { "0".into() } else { format!("{it}{}", "0".repeat(zeros)) };
         let position = |number: String| term(&format!("[{number}, 1]")).position(&key("k"));
         prop_assert_eq!(position(written(one)).cmp(&position(written(other))), one.cmp(&other));
@@ -106,7 +108,8 @@ proptest! {
     fn a_range_matches_only_values_of_its_type_within_its_bounds(field in scalars(), bound in scalars()) {
         let position = term(&json!(["x", field]).to_string()).position(&key("k"));
         let is_of_type = std::mem::discriminant(&field) == std::mem::discriminant(&bound);
-        let (order, text) = (compare_naively(&field, &bound), bound.to_string());
+        let order = compare_naively(&field, &bound);
+        let text = bound.to_string();
         let has = |parts| range(parts).expect("valid").contains(&position);
         prop_assert_eq!(has([r#"["x"]"#, &text, "-", "-"]), is_of_type && order.is_ge());
         prop_assert_eq!(has([r#"["x"]"#, "-", &text, "-"]), is_of_type && order.is_lt());
@@ -129,7 +132,8 @@ proptest! {
             all
         };
         let positions = |node: &BTreeSet<u8>| in_order(node.iter().map(|it| Bytes::from(vec![*it])).collect());
-        let (mut left, mut shown) = (KeyRange::all(), Vec::new());
+        let mut left = KeyRange::all();
+        let mut shown = Vec::new();
         loop {
             // The nodes stop at different places, as they do if rows have expired.
             let page_of = |(node, scanned): (&BTreeSet<u8>, usize)| {
@@ -203,7 +207,8 @@ fn a_definition_without_a_prefix_has_the_bytes_of_release_0_5_0() {
 #[test]
 fn a_value_has_terms_only_in_the_indexes_that_cover_its_key() {
     let limited = |prefix: &str| index(&["/a"]).with_prefix(prefix.into()).expect("valid");
-    let (users, orders) = (limited("user/"), limited("order/"));
+    let users = limited("user/");
+    let orders = limited("order/");
     let found = ValueTerms::of_key(&key("order/1"), &value(r#"{"a": 1}"#), &[&users, &orders]);
     assert_eq!(Vec::from_iter(found.by_index.iter().map(Vec::len)), [0, 1]);
     let picture = ValueTerms::of_key(&key("picture/1"), &value("no JSON"), &[&users, &orders]);
@@ -270,7 +275,8 @@ fn a_value_is_skipped_if_it_is_encoded_or_no_json_or_has_a_long_array() {
 
 #[test]
 fn wrong_declarations_and_queries_are_refused() {
-    let (long, deep) = (format!("/{}", "x".repeat(256)), "/a".repeat(33));
+    let long = format!("/{}", "x".repeat(256));
+    let deep = "/a".repeat(33);
     for pointers in [&[][..], &["a"], &["/a~"], &["/~2"], &["/a"; 5], &[&long], &[&deep]] {
         assert!(IndexDefinition::new(pointers, false).is_err(), "{pointers:?}");
     }
@@ -302,7 +308,8 @@ fn each_version_has_its_rows_with_the_latest_expiry_of_their_term() {
         let new = New { expires_ms, ..New::from(Content::Value(value(json))) };
         record.update(&Context::empty(), new, HlcStamp::default(), ActorId::new(actor), 0);
     }
-    let (name, id) = (IndexName::new("i").expect("valid"), IndexId([1; 8]));
+    let name = IndexName::new("i").expect("valid");
+    let id = IndexId([1; 8]);
     let rows = RecordRows::of(
         &record,
         &key("k"),

@@ -190,7 +190,8 @@ mod tests {
 
     #[test]
     fn another_cluster_with_the_same_secret_refuses_a_cursor() {
-        let (key, selection) = (TokenKey::from_secret(b"secret"), selection());
+        let key = TokenKey::from_secret(b"secret");
+        let selection = selection();
         let cursor = Cursor { made_ms: 0, partition: PartitionId::new(7), bound: None };
         let text = cursor.seal((&selection, None), &key, CLUSTER);
         let opened = Cursor::open(&text, (&selection, None), (&key, ClusterId::new(2)), 0);

@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn a_listing_resumes_after_the_last_common_checkpoint() {
-        let (one, other) = (page(&[("b", 1), ("d", 2), ("f", 3)]), page(&[("b", 1), ("d", 2)]));
+        let one = page(&[("b", 1), ("d", 2), ("f", 3)]);
+        let other = page(&[("b", 1), ("d", 2)]);
         assert_eq!(last_common(&[one.clone(), other.clone()]).as_deref(), Some("d"));
         assert_eq!(last_common(&[other, one.clone()]).as_deref(), Some("d"));
         assert_eq!(last_common(std::slice::from_ref(&one)).as_deref(), Some("f"));

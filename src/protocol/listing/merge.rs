@@ -134,7 +134,8 @@ mod tests {
             replicas in replicas(), limits in proptest::collection::vec(1..9_usize, 3), up: bool,
         ) {
             let order = if up { Order::Ascending } else { Order::Descending };
-            let (mut range, mut listed) = (KeyRange::all(), Vec::new());
+            let mut range = KeyRange::all();
+            let mut listed = Vec::new();
             loop {
                 let pages = replicas.iter().zip(&limits);
                 let pages = pages.map(|(replica, most)| page(replica, &range, order, *most));

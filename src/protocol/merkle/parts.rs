@@ -58,7 +58,8 @@ impl LeafPart {
 
     /// The part of this part that has a key.
     fn place_of(self, path: &[u8]) -> Option<usize> {
-        let (token, bits) = (token_of_bytes(path).get(), self.bits.min(MOST_BITS));
+        let token = token_of_bytes(path).get();
+        let bits = self.bits.min(MOST_BITS);
         let is_here = token & ((1 << bits) - 1) == u64::from(self.ending);
         is_here.then_some((token >> bits) as usize % PARTS)
     }

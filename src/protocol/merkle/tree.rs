@@ -54,7 +54,8 @@ impl Tree {
             return;
         }
         let width = self.shape.leaves_of_a_branch();
-        let (at, within) = (leaf.0 as usize / width, leaf.0 as usize % width);
+        let at = leaf.0 as usize / width;
+        let within = leaf.0 as usize % width;
         let branch = &mut self.branches[at];
         let before = branch.hash;
         let leaves = branch.leaves.get_or_insert_with(|| vec![0; width].into());
@@ -155,7 +156,8 @@ mod tests {
         fn incremental_updates_match_a_rebuilt_tree(
             changes in proptest::collection::vec((0..16_u32, 0..4_u8, any::<u64>(), any::<bool>()), 0..60),
         ) {
-            let (mut entries, mut tree) = (BTreeMap::new(), Tree::empty(shape()));
+            let mut entries = BTreeMap::new();
+            let mut tree = Tree::empty(shape());
             for (leaf, key, hash, goes) in changes {
                 let before = if goes {
                     entries.remove(&(leaf, key))

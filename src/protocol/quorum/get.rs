@@ -158,7 +158,9 @@ pub struct Get<D> {
 impl<D: Mergeable> Get<D> {
     /// A read that has not begun.
     pub fn new(plan: GetPlan) -> Self {
-        let (heard, merged, settled) = (SmallVec::new(), None, None);
+        let heard = SmallVec::new();
+        let merged = None;
+        let settled = None;
         Self {
             plan,
             demand: None,
@@ -212,13 +214,17 @@ impl<D: Mergeable> Get<D> {
     /// Starts or restarts the read. Returns the first requests, which go to just enough of the best candidates.
     pub fn begin(&mut self) -> Vec<GetCommand> {
         self.heard = std::iter::repeat_n(Heard::Nothing, self.plan.places as usize).collect();
-        (self.merged, self.settled, self.was_sent, self.done) = (None, None, false, false);
+        self.merged = None;
+        self.settled = None;
+        self.was_sent = false;
+        self.done = false;
         self.step()
     }
 
     /// Ends the read, and drops the merged state.
     pub fn forget(&mut self) {
-        (self.merged, self.done) = (None, true);
+        self.merged = None;
+        self.done = true;
     }
 
     /// Handles a replica's response.

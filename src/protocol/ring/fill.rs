@@ -153,7 +153,8 @@ impl<'a> Completer<'a> {
         let Filler { ideal, counts, zone_lacks, .. } = &self.filler;
         let owed = self.filler.unreached();
         let open = |zone: usize| {
-            let (rule, count) = (&ideal.zones[zone], counts[zone]);
+            let rule = &ideal.zones[zone];
+            let count = counts[zone];
             count < rule.least || (count < rule.most && free > owed)
         };
         // Reconsider all zones for each choice: a row may use a zone twice, and a skipped zone may become eligible.
@@ -163,7 +164,8 @@ impl<'a> Completer<'a> {
 
     /// The zone's node with the largest deficit that is not in the row yet.
     fn hungriest_node(&mut self, zone: usize, row: &[NodeIndex]) -> NodeIndex {
-        let (filler, nodes) = (&self.filler, &self.filler.ideal.zones[zone].nodes);
+        let filler = &self.filler;
+        let nodes = &self.filler.ideal.zones[zone].nodes;
         let ranking = &mut self.nodes[zone];
         ranking.restore(|place| filler.lack_of(nodes[place]), &mut self.ties);
         let place = ranking.take(|place| !row.contains(&nodes[place]));

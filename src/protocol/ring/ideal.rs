@@ -96,7 +96,8 @@ fn zone_totals(zones: &[ZoneRule], weights: &[f64], width: usize, partitions: f6
     let totals = |level: f64| zones.iter().map(move |z| zone_total(z, weights, level, partitions));
     let wanted = width as f64 * partitions;
     let lightest = weights.iter().copied().fold(f64::INFINITY, f64::min);
-    let (mut low, mut high) = (0.0, partitions / lightest);
+    let mut low = 0.0;
+    let mut high = partitions / lightest;
     loop {
         let middle = low + (high - low) / 2.0;
         if middle <= low || middle >= high {
@@ -147,7 +148,8 @@ mod tests {
             let total: f64 = zone.nodes.iter().map(|&i| ideal.shares[usize::from(i)]).sum();
             let wanted = |i: usize| (level * weights[i]).min(PARTITIONS as f64);
             let wanted: f64 = zone.nodes.iter().map(|&i| wanted(usize::from(i))).sum();
-            let (least, most) = (zone.least * PARTITIONS, zone.most * PARTITIONS);
+            let least = zone.least * PARTITIONS;
+            let most = zone.most * PARTITIONS;
             near(total, wanted.clamp(least as f64, most as f64))
         })
     }

@@ -72,7 +72,8 @@ pub fn token_of(path: &KeyPath) -> Token {
 /// Like [`token_of`], for a bucket and a key or key prefix.
 pub fn token_of_key(bucket: &Bucket, key: &[u8]) -> Token {
     // Hash one contiguous buffer: incremental hashing costs several times as much.
-    let (bucket, mut short) = (bucket.as_str().as_bytes(), [0; 128]);
+    let bucket = bucket.as_str().as_bytes();
+    let mut short = [0; 128];
     let Some(path) = short.get_mut(..bucket.len() + 1 + key.len()) else {
         return token_of_bytes(&[bucket, &[0], key].concat());
     };

@@ -218,11 +218,15 @@ impl Scatter {
         value: impl Fn(T) -> f64,
         allowed: impl Fn(T) -> bool,
     ) -> Option<T> {
-        let (mut best, mut greatest, mut ties) = (None, f64::NEG_INFINITY, 0);
+        let mut best = None;
+        let mut greatest = f64::NEG_INFINITY;
+        let mut ties = 0;
         for item in items {
             let value = value(item);
             if value > greatest && allowed(item) {
-                (best, greatest, ties) = (Some(item), value, 1);
+                best = Some(item);
+                greatest = value;
+                ties = 1;
             } else if value == greatest {
                 ties += 1;
                 if self.next().is_multiple_of(ties) && allowed(item) {

@@ -38,7 +38,8 @@ impl<'a> Walk<'a> {
                 nodes.entry(label).or_default().entry(zone).or_default().push(node);
             }
         }
-        let (dead, spent) = (vec![false; plan.nodes() + 1], vec![0; plan.nodes()]);
+        let dead = vec![false; plan.nodes() + 1];
+        let spent = vec![0; plan.nodes()];
         Self { plan, search, end, nodes, dead, spent }
     }
 
@@ -123,7 +124,8 @@ impl<'a> Walk<'a> {
     /// Finds a swap that replaces `from` in this partition and lies on a shortest path: the new node's label must equal
     /// the label of `from` plus the swap's cost.
     fn swap_in(&self, partition: usize, from: NodeIndex) -> Option<Swap> {
-        let (row, old) = (self.plan.row(partition), self.plan.previous.row(partition));
+        let row = self.plan.row(partition);
+        let old = self.plan.previous.row(partition);
         if !row.contains(&from) {
             return None;
         }

@@ -215,7 +215,8 @@ impl Inventory {
         }
         // A half-copied manifest lists files that were deleted long ago.
         if manifest.is_torn && !self.missing().is_empty() {
-            let (name, listed) = (Numbered::Manifest.name(number), self.missing()[0]);
+            let name = Numbered::Manifest.name(number);
+            let listed = self.missing()[0];
             return Err(self.corrupt(&format!("{name} is too short, or {listed} is missing")));
         }
         self.check_value_files()

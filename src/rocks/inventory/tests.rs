@@ -248,7 +248,8 @@ async fn an_open_store_writes_current_again_if_it_names_a_deleted_manifest() {
 async fn removed_data_files_that_are_still_open_are_written_again() {
     let dir = tempdir().unwrap();
     let store = filled(dir.path()).await;
-    let (before, files) = (records(&store).await, all_with(dir.path(), ".sst"));
+    let before = records(&store).await;
+    let files = all_with(dir.path(), ".sst");
     files.iter().for_each(|name| fs::remove_file(dir.path().join(name)).unwrap());
     until("they are back", || all_with(dir.path(), ".sst") == files).await;
     store.close().await.unwrap();
@@ -259,7 +260,8 @@ async fn removed_data_files_that_are_still_open_are_written_again() {
 async fn a_read_of_a_short_data_file_reports_no_damage() {
     let dir = killed().await;
     let file = last_with(dir.path(), ".sst");
-    let (store, bytes) = (open(dir.path()).await, fs::read(&file).unwrap());
+    let store = open(dir.path()).await;
+    let bytes = fs::read(&file).unwrap();
     fs::write(&file, &bytes[..5]).unwrap();
     let read = store.get(Space::Records, key(DATA_FILES - 1)).await;
     assert!(matches!(read, Err(ReadError::Io { .. })) && store.is_damaged().is_none(), "{read:?}");
@@ -334,7 +336,8 @@ async fn only_the_empty_log_of_a_closed_store_is_not_missed() {
 
 #[tokio::test]
 async fn a_short_manifest_and_files_of_others_are_named() {
-    let (dir, other) = (killed().await, killed().await);
+    let dir = killed().await;
+    let other = killed().await;
     let name = Numbered::Manifest.name(current_manifest(dir.path()).unwrap());
     for stranger in ["20270101.log", "MANIFEST-000002"] {
         fs::copy(other.path().join(&name), dir.path().join(stranger)).unwrap();

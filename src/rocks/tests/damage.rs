@@ -147,12 +147,14 @@ async fn a_damaged_block_loses_only_its_own_entries() {
 /// A key of the older file that lies just before the damaged block can be reached only backwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn older_keys_between_the_blocks_of_a_damaged_file_do_not_stop_its_salvage() {
-    let (older, newer) = (["ab", "cb", "eb", "gb"], ["a", "c", "e", "g", "i"]);
+    let older = ["ab", "cb", "eb", "gb"];
+    let newer = ["a", "c", "e", "g", "i"];
     let whole_block: Vec<u8> = (0..20).flat_map(|key| value(key, 0)).collect();
     for (block, damaged_key) in newer.into_iter().enumerate() {
         let dir = tempfile::tempdir().expect("room");
         for keys in [&older[..], &newer] {
-            let (store, mut batch) = (open(dir.path(), Durability::Sync), Batch::new());
+            let store = open(dir.path(), Durability::Sync);
+            let mut batch = Batch::new();
             keys.iter().for_each(|key| batch.put(Space::Records, *key, whole_block.clone()));
             store.commit(batch, Syncing::AsConfigured).await.expect("healthy");
             store.close().await.expect("healthy");

@@ -155,7 +155,8 @@ async fn change_records(store: &dyn Store, model: &mut Model, changes: &[OfRecor
     for (partition, bucket, key, is_put) in changes {
         let bucket = Bucket::new(bucket).expect("valid");
         let path = KeyPath { bucket, key: Key::new(vec![b'k' + key]).expect("valid") };
-        let (key, mut batch) = (record_key(vnode(*partition), &path), Batch::new());
+        let key = record_key(vnode(*partition), &path);
+        let mut batch = Batch::new();
         if *is_put {
             batch.put(Space::Records, key.clone(), key.clone());
             model.insert((Space::Records, key.clone()), key);
@@ -197,7 +198,8 @@ proptest! {
     fn buckets_are_listed_whole_from_memory_and_from_files(
         before in of_records(), after in of_records(), flushed: bool,
     ) {
-        let (dir, mut model) = (tempfile::tempdir().expect("room"), Model::new());
+        let dir = tempfile::tempdir().expect("room");
+        let mut model = Model::new();
         let store = open(dir.path(), Durability::Os);
         block_on(change_records(&store, &mut model, &before));
         block_on(check_buckets(&store, &model));

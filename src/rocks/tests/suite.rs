@@ -247,7 +247,8 @@ async fn concurrent_reads_see_all_finished_commits_and_are_monotonic(store: Arc<
     put(&*store, &[("a", "0")]).await;
     let done = Arc::new(AtomicU32::new(0));
     let writing = tokio::spawn({
-        let (store, done) = (Arc::clone(&store), Arc::clone(&done));
+        let store = Arc::clone(&store);
+        let done = Arc::clone(&done);
         async move {
             for i in 1..=200 {
                 put(&*store, &[("a", &i.to_string())]).await;

@@ -64,7 +64,8 @@ pub(super) fn clear(
 /// many, and compacting a gap also rewrites the files of its neighbouring vnodes. An exact bucket leaves only one gap,
 /// so its size alone decides.
 fn gaps_to_compact(database: &Database, space: Space) -> Result<Vec<KeyRange>, rocksdb::Error> {
-    let (gaps, family) = (gaps(database, space)?, database.family(space));
+    let gaps = gaps(database, space)?;
+    let family = database.family(space);
     let ranges = gaps.iter().map(|gap| Range::new(&gap.start, gap.end.as_deref().unwrap_or(END)));
     let ranges: Vec<Range<'_>> = ranges.chain([Range::new(&[], END)]).collect();
     let mut sizes = database.db().get_approximate_sizes_cf(family, &ranges);
@@ -111,7 +112,8 @@ fn gaps(database: &Database, space: Space) -> Result<Vec<KeyRange>, rocksdb::Err
     let mut options = checked();
     options.fill_cache(false);
     let mut keys = database.db().raw_iterator_cf_opt(database.family(space), options);
-    let (mut gaps, mut from) = (Vec::new(), Bytes::new());
+    let mut gaps = Vec::new();
+    let mut from = Bytes::new();
     loop {
         keys.seek(&from);
         keys.status()?;

@@ -195,7 +195,8 @@ impl Pass {
         files.retain(|file| file.column_family_name == self.space.name());
         let next = end_of_piece(files, &self.range.start, piece_bytes).map(Bytes::from);
         let next = next.filter(|next| self.range.contains(next));
-        let (start, end) = (&self.range.start, next.as_ref().or(self.range.end.as_ref()));
+        let start = &self.range.start;
+        let end = next.as_ref().or(self.range.end.as_ref());
         let begun = Instant::now();
         let has_succeeded = compactions::compact(database, self.space, Some(start), end);
         self.took += begun.elapsed();

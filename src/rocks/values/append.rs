@@ -50,7 +50,8 @@ impl ValueFiles {
     }
 
     fn create(&self) -> io::Result<OpenFile> {
-        let (id, pin) = (FileId::draw()?, Pin::default());
+        let id = FileId::draw()?;
+        let pin = Pin::default();
         // Note the file first, so that it is swept even if creating it fails halfway.
         self.table.lock().add_new(id, pin.watch());
         Ok(OpenFile { id, file: self.folder.create(id)?, bytes: 0, records: 0, pin })
@@ -59,7 +60,8 @@ impl ValueFiles {
 
 impl OpenFile {
     fn append(&mut self, records: &[Packed]) -> io::Result<Vec<Pointer>> {
-        let (mut pointers, mut offset) = (Vec::with_capacity(records.len()), self.bytes);
+        let mut pointers = Vec::with_capacity(records.len());
+        let mut offset = self.bytes;
         for record in records {
             self.file.write_all_at(&record.bytes, offset)?;
             pointers.push(record.pointer(self.id, offset));
@@ -68,7 +70,8 @@ impl OpenFile {
         }
         self.file.sync_data()?;
         step_done();
-        (self.bytes, self.records) = (offset, self.records + records.len());
+        self.bytes = offset;
+        self.records += records.len();
         Ok(pointers)
     }
 }

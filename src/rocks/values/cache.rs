@@ -27,7 +27,8 @@ pub(super) struct ValueCache {
 
 impl ValueCache {
     pub(super) fn new(shared: &SharedOptions) -> Self {
-        let (blocks, shared_bytes) = (shared.block_cache.clone(), shared.block_cache_bytes);
+        let blocks = shared.block_cache.clone();
+        let shared_bytes = shared.block_cache_bytes;
         Self { records: LruCache::unbounded(), bytes: 0, blocks, shared_bytes }
     }
 

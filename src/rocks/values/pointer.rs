@@ -179,7 +179,8 @@ mod tests {
     fn the_layouts_of_a_pointer_and_its_row_never_change() {
         let row = Row { file: FileId(*b"file--id"), offset: 0x0102, bytes: 3 };
         let pointer = Pointer { row, record_bytes: 4, checksum: 5, outline: None };
-        let (mut batch, mut expected) = (Batch::new(), Batch::new());
+        let mut batch = Batch::new();
+        let mut expected = Batch::new();
         pointer.add_to(&mut batch, &"key".into());
         let body = b"\xfffile--id\x82\x02\x03\x04\x05";
         let stored = [&body[..], &XxHash3_64::oneshot(body).to_be_bytes()].concat();
@@ -191,8 +192,8 @@ mod tests {
         assert_eq!(Row::of_key(&row.key()), Some(row));
         assert_eq!(row.file.to_string(), "66696c652d2d6964.values");
 
-        let (outlined, mut batch) =
-            (Pointer { outline: Some("ab".into()), ..pointer }, Batch::new());
+        let outlined = Pointer { outline: Some("ab".into()), ..pointer };
+        let mut batch = Batch::new();
         outlined.add_to(&mut batch, &"key".into());
         let body = b"\xfefile--id\x82\x02\x03\x04\x05\x02ab";
         let stored = [&body[..], &XxHash3_64::oneshot(body).to_be_bytes()].concat();

@@ -54,7 +54,8 @@ impl Replaced {
 
     /// Counts the records as dead, once the commit has ended.
     pub(crate) fn note(self, database: &Database, has_succeeded: bool) {
-        let (files, sequence) = (database.values(), || database.db().latest_sequence_number());
+        let files = database.values();
+        let sequence = || database.db().latest_sequence_number();
         match self {
             _ if !has_succeeded => files.table.lock().note_failed_commit(sequence() + 1),
             Self::Unknown => files.table.lock().note_all_replaced(sequence()),

@@ -44,12 +44,14 @@ pub(super) struct SweptFile {
 impl Upkeep {
     /// Looks up all keys of a file, and corrects its dead bytes.
     pub(super) fn count(&self, file: FileId) -> Result<Contents, EngineError> {
-        let (database, files) = (self.database(), self.files());
+        let database = self.database();
+        let files = self.files();
         let size = files.folder.size_of(file).map_err(failed)?;
         let bytes = files.table.lock().begin_count(file, size);
         let found =
             read::scan_each(database, Space::Values, &[Row::range(file)], 1, read::checked());
-        let (mut rows, mut live) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut live = Vec::new();
         for (row, key) in found.map_err(failed)?.into_iter().flatten() {
             let row = Row::of_key(&row).ok_or_else(|| failed("a row has an invalid key"))?;
             let pointer = read::pointer(database, &key).map_err(failed)?;
@@ -74,7 +76,8 @@ impl Upkeep {
         if !self.table().is_worth_a_sweep(file) {
             return Ok(());
         }
-        let (mut rest, mut unread) = (&live[..], Unread::default());
+        let mut rest = &live[..];
+        let mut unread = Unread::default();
         while !rest.is_empty() {
             let mut bytes = 0;
             let is_full = |(_, pointer): &(Bytes, Pointer)| {
@@ -136,7 +139,9 @@ impl Upkeep {
         records: &[(Bytes, Pointer)],
         unread: &mut Unread,
     ) -> Result<(), EngineError> {
-        let (files, mut moved, mut packed) = (self.files(), Vec::new(), Vec::new());
+        let files = self.files();
+        let mut moved = Vec::new();
+        let mut packed = Vec::new();
         for record @ (key, pointer) in records {
             let read = pointer.read(&files.folder);
             let is_bad_sector = read.as_ref().is_err_and(is_bad_sector);

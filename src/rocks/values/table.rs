@@ -149,7 +149,8 @@ impl FileTable {
     /// Notes a commit that has failed. Its pointers may appear after a restart, unless a later commit is durable.
     pub(super) fn note_failed_commit(&mut self, next_sequence: u64) {
         for state in self.0.values_mut().filter(|state| state.writers.is_held()) {
-            (state.is_doubted, state.changed_at) = (true, next_sequence);
+            state.is_doubted = true;
+            state.changed_at = next_sequence;
         }
     }
 
@@ -208,7 +209,9 @@ impl FileTable {
     /// added twice, but is never missed.
     pub(super) fn begin_count(&mut self, file: FileId, size: u64) -> u64 {
         let state = self.0.entry(file).or_default();
-        (state.bytes, state.dead_bytes, state.is_doubted) = (state.bytes.max(size), 0, false);
+        state.bytes = state.bytes.max(size);
+        state.dead_bytes = 0;
+        state.is_doubted = false;
         state.bytes
     }
 
@@ -276,7 +279,9 @@ mod tests {
             table.add_found(FileId([index; 8]), 100 * MIB);
             table.add_dead(FileId([index; 8]), dead * MIB);
         }
-        let (recent_bytes, free_bytes, now) = (recent * MIB, free * MIB, Instant::now());
+        let recent_bytes = recent * MIB;
+        let free_bytes = free * MIB;
+        let now = Instant::now();
         let writable_bytes = free_bytes.saturating_sub(RESERVE * MIB);
         table
             .next_to_sweep(Pressure { recent_bytes, free_bytes, writable_bytes, now })

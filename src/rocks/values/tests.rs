@@ -126,7 +126,8 @@ async fn large_records_go_to_value_files_from_their_feature_level_on_and_all_rea
     assert!(store.get_cached(Space::Records, &key(1)) == Ok(Cached::Hit(Some(large(1)))));
     drop(store);
 
-    let (store, keys) = (open(dir.path()).await, (0..4).map(key).collect::<Vec<_>>());
+    let store = open(dir.path()).await;
+    let keys = (0..4).map(key).collect::<Vec<_>>();
     let entries: Vec<_> = keys.iter().cloned().zip(all.clone()).collect();
     store.warm(Space::Records, keys.clone()).await;
     assert!(store.get_first(Space::Records, keys, usize::MAX).await == all.map(|it| Ok(Some(it))));
@@ -164,7 +165,8 @@ async fn json_takes_no_more_space_than_in_a_data_file() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_see_every_record_during_random_changes_and_their_space_returns() {
     const KEYS: u64 = 12;
-    let (dir, mut random) = (tempfile::tempdir().expect("room"), StdRng::seed_from_u64(1));
+    let dir = tempfile::tempdir().expect("room");
+    let mut random = StdRng::seed_from_u64(1);
     let mut model = Records::new();
     for _ in 0..3 {
         let store = Arc::new(open(dir.path()).await);
@@ -188,7 +190,8 @@ async fn reads_see_every_record_during_random_changes_and_their_space_returns() 
                 commits.push(store.commit(change(number, record), Syncing::Later));
             }
             if random.random_bool(0.2) {
-                let (mut batch, range) = (Batch::new(), key(3)..key(7));
+                let mut batch = Batch::new();
+                let range = key(3)..key(7);
                 model.retain(|key, _| !range.contains(key));
                 batch.delete_range(Space::Records, range.start, range.end);
                 commits.push(store.commit(batch, Syncing::Later));
@@ -213,7 +216,8 @@ async fn a_small_commit_overtakes_a_large_record_of_another_key_but_not_of_its_o
     let database = store.inner.database.load_full().expect("it is open");
     let slow_disk = database.values().open[Lane::Commits as usize].lock();
     let commit = |number, record| store.commit(change(number, Some(record)), Syncing::AsConfigured);
-    let (first, second) = (commit(0, large(0)), commit(0, "later".into()));
+    let first = commit(0, large(0));
+    let second = commit(0, "later".into());
     let mut synced = store.sync();
     commit(1, "small".into()).await.expect("healthy");
     assert!(timeout(A_WHILE, &mut synced).await.is_err());
@@ -257,8 +261,10 @@ async fn a_sweep_does_not_undo_a_write_that_comes_while_it_copies() {
 
 #[tokio::test]
 async fn a_snapshot_and_a_checkpoint_keep_their_records() {
-    let (dir, folder) = (tempfile::tempdir().expect("room"), "checkpoint");
-    let (store, folder) = (open(dir.path()).await, dir.path().join(folder));
+    let dir = tempfile::tempdir().expect("room");
+    let folder = "checkpoint";
+    let store = open(dir.path()).await;
+    let folder = dir.path().join(folder);
     let before = fill(&store, 6).await;
     store.checkpoint(folder.clone()).await.expect("healthy");
     let snapshot = store.snapshot().expect("it is open");
@@ -284,7 +290,8 @@ async fn a_snapshot_and_a_checkpoint_keep_their_records() {
 #[tokio::test]
 async fn no_record_is_copied_out_of_a_file_that_a_checkpoint_keeps_on_the_disk() {
     let dir = tempfile::tempdir().expect("room");
-    let (store, folder) = (open(dir.path()).await, dir.path().join("checkpoint"));
+    let store = open(dir.path()).await;
+    let folder = dir.path().join("checkpoint");
     fill(&store, 4).await;
     store.checkpoint(folder.clone()).await.expect("healthy");
     let files = value_files(dir.path());
@@ -511,8 +518,8 @@ async fn a_sweep_commits_nothing_before_the_first_commit_or_after_the_end_of_upk
 #[tokio::test]
 async fn outlines_need_no_value_file_and_survive_a_sweep() {
     let record = |seed| {
-        let (mut record, value) =
-            (Record::absent(), Value { body: large(seed), ..Value::default() });
+        let mut record = Record::absent();
+        let value = Value { body: large(seed), ..Value::default() };
         let stamp = HlcStamp::default();
         record.update(&Context::new(), Content::Value(value), stamp, ActorId::new(1), 0);
         record.to_stored_bytes()

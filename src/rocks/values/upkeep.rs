@@ -136,8 +136,8 @@ impl Upkeep {
             None => self.flush_moves(pressure.free_bytes)?,
         }
         self.remove_unread()?;
-        let (begun, to_count) =
-            (Instant::now(), self.table().next_to_count(self.last_counted, now));
+        let begun = Instant::now();
+        let to_count = self.table().next_to_count(self.last_counted, now);
         if let Some(file) = to_count {
             self.last_counted = to_count;
             self.work_on(file, |this, file| this.count(file).map(drop))?;

@@ -37,7 +37,9 @@ impl ValueWriter {
         next: &Arc<Queue>,
         monitor: &Arc<Monitor>,
     ) -> io::Result<JoinHandle<()>> {
-        let (database, next, monitor) = (database.clone(), next.clone(), monitor.clone());
+        let database = database.clone();
+        let next = next.clone();
+        let monitor = monitor.clone();
         let writing = Writing { writer: self.clone(), database, next, monitor };
         thread::Builder::new().name("store-values".into()).spawn(|| writing.run())
     }
@@ -88,7 +90,8 @@ impl Drop for Writing {
 
 impl Writing {
     fn run(self) {
-        let (mut group, mut zstd) = (Vec::new(), CCtx::create());
+        let mut group = Vec::new();
+        let mut zstd = CCtx::create();
         while self.writer.queue.pop_commit(&mut group) {
             let mut written =
                 self.write(&group, &mut zstd).map(|(pointers, pin)| (pointers.into_iter(), pin));

@@ -129,8 +129,8 @@ impl NodeCheckpoints {
     /// Creates the checkpoint's folder. A replica or Raft member is recorded as complete only if it had all its data
     /// both before and after the files were linked.
     async fn link_files(&self, id: BackupId) -> Result<KeptCheckpoint, CheckpointError> {
-        let (mut tables, mut members) =
-            (self.node.complete_replicas()?, self.node.complete_members()?);
+        let mut tables = self.node.complete_replicas()?;
+        let mut members = self.node.complete_members()?;
         tokio::fs::create_dir_all(&self.folder).await.map_err(of_disk)?;
         self.store.checkpoint(self.folder_of(id)).await.map_err(of_disk)?;
         for (table, after) in tables.iter_mut().zip(self.node.complete_replicas()?) {
@@ -161,7 +161,8 @@ impl NodeCheckpoints {
             files.push(match hashed.get(&name) {
                 Some(known) => known.file.clone(),
                 None => {
-                    let (bytes, hash) = (entry.metadata()?.len(), hashes::of_file(&entry.path())?);
+                    let bytes = entry.metadata()?.len();
+                    let hash = hashes::of_file(&entry.path())?;
                     SavedFile { name, bytes, hash }
                 }
             });

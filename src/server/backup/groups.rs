@@ -56,7 +56,8 @@ pub(super) fn keys(
     group: GroupId,
     now_ms: u64,
 ) -> impl Iterator<Item = anyhow::Result<(Key, Vec<Version>)>> {
-    let (mut page, mut last) = (Vec::new().into_iter(), None);
+    let mut page = Vec::new().into_iter();
+    let mut last = None;
     std::iter::from_fn(move || {
         loop {
             if page.len() == 0 {

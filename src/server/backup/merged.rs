@@ -186,7 +186,8 @@ impl MergedCheckpoints {
         }
         let fronts = cursors.iter().filter_map(|cursor| cursor.read.front());
         let Some(least) = fronts.map(|(key, _)| key.clone()).min() else { return Ok(None) };
-        let (key, mut merged) = (Key::new(least.clone())?, Record::absent());
+        let key = Key::new(least.clone())?;
+        let mut merged = Record::absent();
         for cursor in cursors {
             if let Some((_, stored)) = cursor.read.pop_front_if(|(key, _)| *key == least) {
                 let id = &self.nodes[cursor.copies.node].0;

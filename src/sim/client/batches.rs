@@ -40,19 +40,24 @@ impl Client {
             self.part(Step { key, level: level.unwrap_or(step.level), ..step.clone() }, i)
         };
         let parts: Vec<Part> = (0..KEYS).map(part).collect();
-        let (first, mut gets, mut writes) = (parts[0].number, Vec::new(), Vec::new());
+        let first = parts[0].number;
+        let mut gets = Vec::new();
+        let mut writes = Vec::new();
         for Part { number, step, sending } in &parts {
             let request = if is_one_request { first } else { *number };
-            let (path, terms) = (self.world.path(step.key), self.terms(step, request));
+            let path = self.world.path(step.key);
+            let terms = self.terms(step, request);
             if is_one_request {
                 self.world.history.add_to_batch(first, path.clone(), *number);
             }
             match sending {
                 None => gets.push(Get { path, version: None, with_bodies: true, terms }),
                 Some(sending) => {
-                    let (content, seen) = (sending.content.clone(), Seen::OwnRead);
+                    let content = sending.content.clone();
+                    let seen = Seen::OwnRead;
                     let mutation = Mutation { path, content, seen, conditions: Vec::new() };
-                    let (intent, lifespan) = (sending.name, Lifespan::default());
+                    let intent = sending.name;
+                    let lifespan = Lifespan::default();
                     writes.push(Write { intent, lifespan, ..Write::new(mutation, terms) });
                 }
             }
@@ -93,7 +98,8 @@ impl Client {
         wrote: Vec<Result<WriteAnswer, OperationError>>,
         begun_ms: u64,
     ) -> Vec<(Step, Sending)> {
-        let (mut read, mut wrote) = (read.into_iter(), wrote.into_iter());
+        let mut read = read.into_iter();
+        let mut wrote = wrote.into_iter();
         let mut unknown = Vec::new();
         for Part { number, step, sending } in parts {
             let outcome = match sending {

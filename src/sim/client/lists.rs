@@ -25,7 +25,8 @@ impl Client {
     /// Lists the bucket of a step's key.
     pub(super) async fn list(&mut self, step: &Step) {
         let number = self.world.history.begin(self.number, step.key, Request::List);
-        let (mut shown, mut cursor) = (BTreeMap::new(), None);
+        let mut shown = BTreeMap::new();
+        let mut cursor = None;
         let mut step = step.clone();
         for _ in 0..TRIES {
             step.node = (step.node + 1) % self.world.scenario.nodes;

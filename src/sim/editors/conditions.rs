@@ -50,7 +50,8 @@ fn any_level(random: &mut StdRng) -> Level {
 impl Shared {
     /// Sends several edits at once, so that they share a round. Then tries all tokens of the key in random order.
     pub(super) async fn work_with_conditions(self: Arc<Self>, editor: u64) {
-        let (world, mut is_set_up) = (&self.world, false);
+        let world = &self.world;
+        let mut is_set_up = false;
         let mut random = StdRng::seed_from_u64(world.scenario.seed ^ 0xc0d1_0000 ^ editor);
         let mut held: BTreeMap<usize, Vec<HeldToken>> = BTreeMap::new();
         while !self.is_over.load(Ordering::Relaxed) {
@@ -61,7 +62,8 @@ impl Shared {
                 continue;
             }
             let key = random.random_range(EDITED_KEYS..world.scenario.keys.len());
-            let (level, count) = (any_level(&mut random), random.random_range(1..=6));
+            let level = any_level(&mut random);
+            let count = random.random_range(1..=6);
             let edits = (0..count).map(|_| self.add_edit(key, level, random.random()));
             let mut tokens = held.remove(&key).unwrap_or_default();
             tokens.extend(join_all(edits).await.into_iter().flatten());
@@ -132,7 +134,8 @@ impl Shared {
     ) -> Write {
         let path = self.world.path(key);
         let mutation = Mutation { path, content, seen: Seen::OwnRead, conditions: Vec::new() };
-        let (intent, lifespan) = (Some(Intent { key: name.into(), request: 1 }), Lifespan::Kept);
+        let intent = Some(Intent { key: name.into(), request: 1 });
+        let lifespan = Lifespan::Kept;
         Write { kind, intent, lifespan, ..Write::new(mutation, terms(level, ms(0), 0)) }
     }
 

@@ -152,7 +152,8 @@ impl ExactClients {
         operations: Vec<PlannedOperation>,
         work: impl Future<Output = ExactResponse>,
     ) -> bool {
-        let (begun, trace) = (self.count(), &self.stage.world.common.trace);
+        let begun = self.count();
+        let trace = &self.stage.world.common.trace;
         let response = work.await;
         let steps = operations.iter().map(PlannedOperation::to_step).collect();
         let call = ExactCall { begun, ended: self.count(), steps, response };
@@ -167,10 +168,8 @@ impl ExactClients {
         let mut random = StdRng::seed_from_u64(seed);
         while !self.are_done.load(Ordering::Relaxed) {
             let members = self.stage.members();
-            let (node, key) = (
-                members[random.random_range(0..members.len())],
-                KEYS[random.random_range(0..KEYS.len())],
-            );
+            let node = members[random.random_range(0..members.len())];
+            let key = KEYS[random.random_range(0..KEYS.len())];
             match random.random_range(0..20) {
                 0..5 => self.read(node, key, None).await,
                 5 => self.read(node, key, Some(Level::One)).await,
@@ -310,7 +309,8 @@ impl ExactClients {
         let response = async {
             // Don't resend a read-only transaction: it stores no receipt, so its response may differ.
             let has_writes = operations.iter().any(|operation| operation.deed != Deed::Get);
-            let (mut first, repeats) = (None, random.random_bool(0.1) && has_writes);
+            let mut first = None;
+            let repeats = random.random_bool(0.1) && has_writes;
             for _ in 0..TRIES {
                 let members = self.stage.members();
                 match (

@@ -43,7 +43,8 @@ pub(super) struct Episodes<'a> {
 impl Episodes<'_> {
     /// Plays a random episode that suits the cluster. Only the last episode may lose nodes permanently.
     pub(super) async fn play(&mut self, is_last: bool) -> Played {
-        let (holders, nodes) = (self.stage.holders().len(), self.stage.members().len());
+        let holders = self.stage.holders().len();
+        let nodes = self.stage.members().len();
         let has_spare = self.next_spare < self.stage.world.machines.len();
         match self.random.random_range(0..12) {
             0..4 if is_last && holders == 3 => self.lose_the_majority().await,
@@ -118,7 +119,8 @@ impl Episodes<'_> {
         // The leader must be the only fault. It takes a while to report a member that an earlier fault has left behind.
         sleep(ms(2_000)).await;
         self.stage.settle(self.generation).await?;
-        let (world, leader) = (&self.stage.world, self.stage.leader().await?);
+        let world = &self.stage.world;
+        let leader = self.stage.leader().await?;
         let how = self.random.random_range(0..4);
         let what = format!(
             "the leader {} {}",
@@ -164,7 +166,8 @@ impl Episodes<'_> {
     /// Several faults at once, none of which loses data.
     async fn storm(&mut self) {
         self.stage.note("a storm");
-        let (world, nodes) = (&self.stage.world, self.stage.members());
+        let world = &self.stage.world;
+        let nodes = self.stage.members();
         let weather = Weather {
             delay_ms: 20,
             loss: 0.03,
@@ -175,7 +178,8 @@ impl Episodes<'_> {
         };
         world.common.network.set_climate(weather.link());
         for _ in 0..self.random.random_range(4..12) {
-            let (node, other) = (self.one_of(&nodes), self.one_of(&nodes));
+            let node = self.one_of(&nodes);
+            let other = self.one_of(&nodes);
             match self.random.random_range(0..8) {
                 0 | 1 => self.kill(node),
                 2 => self.pause(node),
@@ -216,7 +220,8 @@ impl Episodes<'_> {
     }
 
     async fn change_the_ring(&mut self) -> Played {
-        let (holder, nodes) = (self.one_of(&self.stage.holders()), self.stage.members().len());
+        let holder = self.one_of(&self.stage.holders());
+        let nodes = self.stage.members().len();
         match self.random.random_range(0..3) {
             0 if self.next_spare < self.stage.world.machines.len() => self.replace(holder).await?,
             1 if nodes > 3 => {
@@ -250,7 +255,8 @@ impl Episodes<'_> {
         self.stage.world.machines[node].rebuild_at_next_start();
         self.calm();
         let listed = || self.stage.state().node(&node_id(node)).map(|it| it.incarnation);
-        let (before, until) = (listed(), Instant::now() + SETTLES_WITHIN);
+        let before = listed();
+        let until = Instant::now() + SETTLES_WITHIN;
         while listed() == before {
             if Instant::now() >= until {
                 return Err(Violation::new(
@@ -273,7 +279,8 @@ impl Episodes<'_> {
     async fn restore_a_voter(&mut self) -> Played {
         let leader = self.stage.leader().await?;
         let others = Self::except(self.stage.holders(), leader);
-        let (restored, lagging) = (others[0], others[1]);
+        let restored = others[0];
+        let lagging = others[1];
         self.stage.note(&format!(
             "{} is restored from a snapshot, while {} lags",
             node_id(restored),
@@ -296,7 +303,9 @@ impl Episodes<'_> {
     async fn lose_the_leader_in_a_change(&mut self) -> Played {
         let leader = self.stage.leader().await?;
         let others = Self::except(self.stage.holders(), leader);
-        let (leaving, staying, coming) = (others[0], others[1], self.next_spare);
+        let leaving = others[0];
+        let staying = others[1];
+        let coming = self.next_spare;
         self.replace(leaving).await?;
         let until = Instant::now() + ms(20_000);
         while !self.has_left_the_joint_phase(staying, leaving) {

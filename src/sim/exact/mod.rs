@@ -91,7 +91,8 @@ fn violation(found: &Contradiction, calls: &[ExactCall]) -> Violation {
 }
 
 pub(crate) fn scenario(seed: u64, random: &mut StdRng) -> Scenario {
-    let (nodes, spares) = ([3, 4, 5, 5][random.random_range(0..4)], 2);
+    let nodes = [3, 4, 5, 5][random.random_range(0..4)];
+    let spares = 2;
     Scenario {
         seed,
         nodes,
@@ -310,7 +311,8 @@ impl Stage {
         let holders = self.holders();
         let first = rows_of(holders[0]);
         for number in self.members() {
-            let (rows, name) = (rows_of(number), &self.world.machines[number].name);
+            let rows = rows_of(number);
+            let name = &self.world.machines[number].name;
             let expected = if holders.contains(&number) { &first[..] } else { &[] };
             if rows != expected {
                 let differing = rows

@@ -21,12 +21,15 @@ pub(super) async fn read(
     seed: u64,
 ) -> Result<(), Violation> {
     let mut random = StdRng::seed_from_u64(seed);
-    let (mut token, mut seen): (Option<String>, u64) = (None, 0);
+    let mut token: Option<String> = None;
+    let mut seen: u64 = 0;
     while !clients.are_done.load(Ordering::Relaxed) {
         sleep(Duration::from_millis(random.random_range(0..10))).await;
-        let (members, key) = (stage.members(), KEYS[random.random_range(0..KEYS.len())]);
+        let members = stage.members();
+        let key = KEYS[random.random_range(0..KEYS.len())];
         let asked = AskedFreshness::draw(token.as_deref(), &mut random);
-        let (horizon, demand) = (asked.horizon(), asked.token.as_ref().map(|_| seen));
+        let horizon = asked.horizon();
+        let demand = asked.token.as_ref().map(|_| seen);
         let reading = stage.through(
             members[random.random_range(0..members.len())],
             async move |node, bucket| {
@@ -51,7 +54,8 @@ pub(super) async fn read(
             return Err(Violation::new(NAME, text));
         }
         if demand.is_some() {
-            (token, seen) = (got.freshness.session.map(String::from), seen.max(shown));
+            token = got.freshness.session.map(String::from);
+            seen = seen.max(shown);
         }
     }
     Ok(())

@@ -69,7 +69,8 @@ fn order_key(order: u64) -> String {
 
 fn operation(stage: &Stage, kind: WriteKind, key: &str, json: &Json) -> AtomicOperation {
     let content = Content::Value(Value { body: json.to_string().into(), ..Value::default() });
-    let (path, seen) = (path(&stage.bucket, key), Seen::OwnRead);
+    let path = path(&stage.bucket, key);
+    let seen = Seen::OwnRead;
     let write = Write::new(Mutation { path, content, seen, conditions: Vec::new() }, terms(None));
     let lifespan = if kind == WriteKind::Edit { Lifespan::Kept } else { Lifespan::Endless };
     AtomicOperation::Write(Box::new(Write { kind, lifespan, ..write }))
@@ -162,8 +163,8 @@ impl Shop {
     }
 
     async fn ship(&self, clerk: u64, random: &mut StdRng) -> Result<(), Violation> {
-        let (stage, order) =
-            (&self.stage, *self.ledger.lock().open.first().expect("orders are open"));
+        let stage = &self.stage;
+        let order = *self.ledger.lock().open.first().expect("orders are open");
         self.ledger.lock().tried.insert(order);
         let check = json!({"expect": {"/mail": MAIL, "/banned": null}});
         let ship =
@@ -235,7 +236,8 @@ impl Shop {
 
     async fn count_all(&self, random: &mut StdRng) -> Result<(), Violation> {
         let least = OPEN_ORDERS as usize + self.ledger.lock().shipped.len();
-        let (mut count, mut cursor) = (0, None);
+        let mut count = 0;
+        let mut cursor = None;
         loop {
             let Some(page) = self.page(self.count_of(ORDERS, 50, cursor), false, random).await
             else {

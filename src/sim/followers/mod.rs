@@ -80,8 +80,8 @@ impl Followers {
 
 /// Enables `changes` for a bucket through a node. Returns whether that succeeded.
 async fn switch_on(world: &World, node: usize, bucket: &Bucket) -> bool {
-    let (bucket, patch) =
-        (bucket.clone(), BucketPatch { changes: Some(Some(true)), ..BucketPatch::default() });
+    let bucket = bucket.clone();
+    let patch = BucketPatch { changes: Some(Some(true)), ..BucketPatch::default() };
     through(world, node, |node| async move { node.patch_bucket(bucket, patch).await.ok() })
         .await
         .is_some()
@@ -107,7 +107,9 @@ async fn read(
 ) -> BucketCopy {
     let ms = Duration::from_millis;
     sleep(ms(random.random_range(0..15_000))).await;
-    let (mut is_on, mut begins_now, mut bookmarks) = (false, random.random_bool(0.5), Vec::new());
+    let mut is_on = false;
+    let mut begins_now = random.random_bool(0.5);
+    let mut bookmarks = Vec::new();
     while !is_over.load(Ordering::Relaxed) {
         let node = random.random_range(0..world.machines.len());
         let manner = Manner {

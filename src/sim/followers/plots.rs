@@ -135,7 +135,8 @@ async fn a_node_is_down_when_the_reader_begins(stage: &Stage) -> Played {
 async fn deletions_are_purged_while_the_reader_is_away(stage: &Stage) -> Played {
     stage.write(KEYS, Written::Value, ALL).await?;
     stage.write(KEYS, Written::Deletion, &[0]).await?;
-    let (mut away, mut present) = (stage.reader(2).await?, stage.reader(2).await?);
+    let mut away = stage.reader(2).await?;
+    let mut present = stage.reader(2).await?;
     stage.repair().await?;
     stage.check(&mut present, 0).await?;
     stage.purged(KEYS).await?;
@@ -171,7 +172,8 @@ async fn keys_change_and_the_reader_crashes_during_a_copy(stage: &Stage) -> Play
 
 async fn a_list_is_damaged(stage: &Stage) -> Played {
     stage.write(KEYS, Written::Value, &[0]).await?;
-    let (mut copy, mut finder) = (stage.reader(2).await?, stage.reader(2).await?);
+    let mut copy = stage.reader(2).await?;
+    let mut finder = stage.reader(2).await?;
     stage.repair().await?;
     let disk = stage.world.machines[1].running().ok_or("a node is off")?.disk;
     for (row, _) in disk.memory().entries(Space::Changes) {
@@ -231,8 +233,8 @@ async fn clients_wait_for_keys(stage: &Stage) -> Played {
                     with_bodies: true,
                     terms: quorum_terms(),
                 };
-                let (known, mut watch) =
-                    (node.get(get()).await.ok()?.set, node.watch_key(path.clone()).ok()?);
+                let known = node.get(get()).await.ok()?.set;
+                let mut watch = node.watch_key(path.clone()).ok()?;
                 pause(waits_after_ms).await;
                 let patience = patience(Duration::from_secs(20));
                 loop {

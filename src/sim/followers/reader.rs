@@ -131,7 +131,8 @@ impl BucketCopy {
     /// Creates a reader that starts by copying the whole bucket.
     pub(crate) fn new(world: &Arc<World>, bucket: Bucket) -> Self {
         let bookmark = Bookmark { since: Since::Beginning, reset_at: None };
-        let (world, keys) = (Arc::clone(world), BTreeMap::new());
+        let world = Arc::clone(world);
+        let keys = BTreeMap::new();
         Self { world, bucket, bookmark, keys, pages: 0, resets: 0, received: Vec::new() }
     }
 
@@ -143,7 +144,9 @@ impl BucketCopy {
         };
         let bucket = self.bucket.clone();
         let listed = through(&self.world, node, |node| async move {
-            let (prefix, start, order) = (Bytes::new(), Bytes::new(), Order::Ascending);
+            let prefix = Bytes::new();
+            let start = Bytes::new();
+            let order = Order::Ascending;
             let selection = Selection { bucket: bucket.clone(), prefix, start, end: None, order };
             let list = List {
                 selection,
@@ -199,9 +202,11 @@ impl BucketCopy {
     }
 
     async fn fetch(&self, node: usize, since: Since, manner: Manner) -> Option<Vec<ReceivedPage>> {
-        let (bucket, Manner { limit, wait, timeout, pages }) = (self.bucket.clone(), manner);
+        let bucket = self.bucket.clone();
+        let Manner { limit, wait, timeout, pages } = manner;
         through(&self.world, node, |node| async move {
-            let (prefix, request_id) = (Bytes::new(), quorum_terms().request_id);
+            let prefix = Bytes::new();
+            let request_id = quorum_terms().request_id;
             let follow = Follow {
                 bucket: bucket.clone(),
                 prefix,
@@ -211,7 +216,8 @@ impl BucketCopy {
                 timeout,
                 request_id,
             };
-            let (mut follower, mut received) = (node.follow(follow).ok()?, Vec::new());
+            let mut follower = node.follow(follow).ok()?;
+            let mut received = Vec::new();
             while received.len() < pages
                 && let Ok(page) = follower.next(&patience(wait)).await
             {
@@ -246,7 +252,8 @@ impl BucketCopy {
         }
         self.pages += 1;
         if reset {
-            (self.bookmark.reset_at, self.resets) = (Some(self.pages), self.resets + 1);
+            self.bookmark.reset_at = Some(self.pages);
+            self.resets += 1;
         }
         for received in keys {
             self.keys.insert(received.key.clone(), (Some(received.shown.clone()), self.pages));

@@ -115,7 +115,8 @@ impl Stage {
     /// Sends a client's write of each key through a node. Returns whether all were acknowledged.
     pub(crate) async fn put(&self, keys: Range<usize>, node: usize, level: Level) -> bool {
         let put = |key| {
-            let (path, content) = (self.world.path(key), self.new_value());
+            let path = self.world.path(key);
+            let content = self.new_value();
             let mutation = Mutation { path, content, seen: Seen::OwnRead, conditions: Vec::new() };
             let terms = RequestOptions { level: Some(level), ..quorum_terms() };
             let write = Write::new(mutation, terms);
@@ -142,12 +143,14 @@ impl Stage {
                     }
                     Written::Deletion => New::from(Content::Tombstone),
                 };
-                let (path, replaces) = (self.world.path(key), !matches!(what, Written::Sibling));
+                let path = self.world.path(key);
+                let replaces = !matches!(what, Written::Sibling);
                 let minting =
                     |node: Arc<Node>| async move { node.write_alone(path, new, replaces).await };
                 let record = through(&self.world, nodes[0], minting).await?;
                 for node in &nodes[1..] {
-                    let (path, record) = (self.world.path(key), record.clone());
+                    let path = self.world.path(key);
+                    let record = record.clone();
                     through(&self.world, *node, |node| async move {
                         node.merge_alone(path, record).await
                     })
@@ -192,7 +195,8 @@ impl Stage {
 
     /// Finds a key for which the reader's copy differs from the merge of all replicas.
     fn lacked(&self, copy: &BucketCopy) -> Option<usize> {
-        let (keys, now_ms) = (last_state(&self.world), self.now_ms());
+        let keys = last_state(&self.world);
+        let now_ms = self.now_ms();
         KEYS.into_iter().find(|key| {
             let mut merged = Record::absent();
             keys[*key].finals.iter().for_each(|(_, record)| drop(merged.merge(record)));

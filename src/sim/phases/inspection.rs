@@ -114,7 +114,8 @@ pub(super) fn equal(world: &World, violations: &mut Vec<Violation>) {
     for key in last_state(world) {
         let Some((first, record)) = key.finals.first() else { continue };
         if let Some((other, _)) = key.finals.iter().find(|(_, other)| other != record) {
-            let (first, other) = (node_id(*first), node_id(*other));
+            let first = node_id(*first);
+            let other = node_id(*other);
             let text = format!("{first} and {other} differ\n{}", key.story(|_, _| false));
             return violations.push(Violation::new(CONVERGES, text));
         }

@@ -12,7 +12,8 @@ pub(super) fn check(evidence: &Evidence, observer: &Observer, violations: &mut V
         let mut minted = BTreeMap::new();
         for mint in &key.mints {
             if let Some(first) = minted.insert(mint.dot, mint.attempt) {
-                let (dot, second) = (mint.dot, mint.attempt);
+                let dot = mint.dot;
+                let second = mint.attempt;
                 let text = format!(
                     "{dot} was minted for #{first} and for #{second}\n{}",
                     key.story(|number, _| number == first || number == second)

@@ -47,7 +47,8 @@ pub(crate) fn gone_back(world: &World, copy: &BucketCopy) -> Option<String> {
     if world.scenario.loses_data() {
         return None;
     }
-    let (purged, mut last) = (world.observer.purged(), BTreeMap::<&Key, &Context>::new());
+    let purged = world.observer.purged();
+    let mut last = BTreeMap::<&Key, &Context>::new();
     copy.received.iter().find_map(|received| {
         let before = last.insert(&received.key, &received.context)?;
         let path = KeyPath { bucket: copy.bucket.clone(), key: received.key.clone() };

@@ -79,7 +79,8 @@ fn check_count<'a>(
     count: usize,
     covered: impl Iterator<Item = (usize, &'a Vec<IndexedWrite>)>,
 ) -> Option<String> {
-    let (mut least, mut most) = (0, 0);
+    let mut least = 0;
+    let mut most = 0;
     for (key, writes) in covered {
         let lasting = query.after[key].iter().map(|number| &writes[*number]);
         least += query.matches_in(lasting.filter(|write| query.comes_after(write)));

@@ -43,7 +43,8 @@ fn epochs(sites: &Deployment) -> Vec<Option<starling_types::Epoch>> {
 
 /// Waits until the sites are equal, and then until every pull has caught up to that moment.
 pub(crate) async fn converge(sites: &Deployment, within: Duration) -> Checked {
-    let (until, mut equal_since) = (Instant::now() + within, None);
+    let until = Instant::now() + within;
+    let mut equal_since = None;
     loop {
         let repair = async |site: usize| {
             repaired(&sites.worlds[site]).await.map_err(|violation| at_site(site, violation))

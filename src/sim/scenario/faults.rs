@@ -243,7 +243,8 @@ pub(super) fn of_spares(random: &mut StdRng, nodes: usize, spares: usize) -> Vec
 
 fn draw(random: &mut StdRng, nodes: usize, victim: usize, may_lose_data: bool) -> Fault {
     let node = random.random_range(0..nodes);
-    let (from, to) = (node, (node + random.random_range(1..nodes)) % nodes);
+    let from = node;
+    let to = (node + random.random_range(1..nodes)) % nodes;
     let kinds: RangeInclusive<u32> = if may_lose_data { 0..=28 } else { 0..=22 };
     match random.random_range(kinds) {
         0 | 1 => Fault::Kill { node, power: false },

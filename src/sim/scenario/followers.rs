@@ -44,14 +44,21 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
 /// Sets up three nodes and two spares. Hints are off, so replicas differ until a plot repairs them.
 fn set_stage(scenario: &mut Scenario) {
     scenario.following = Following::Plot(((scenario.seed - PLOTS_FROM) % PLOT_COUNT) as usize);
-    (scenario.nodes, scenario.spares, scenario.victim) = (3, 2, 0);
-    (scenario.partitions, scenario.replication_factor) = (16, 3);
-    (scenario.durability, scenario.weather) = (Durability::Sync, Weather::FAIR);
+    scenario.nodes = 3;
+    scenario.spares = 2;
+    scenario.victim = 0;
+    scenario.partitions = 16;
+    scenario.replication_factor = 3;
+    scenario.durability = Durability::Sync;
+    scenario.weather = Weather::FAIR;
     let key = |number| KeyPlan { bucket: "free", name: format!("k{number}"), kind: KeyKind::Free };
     scenario.keys = KEYS.map(key).collect();
     scenario.gc_grace = Duration::from_secs(3);
     scenario.clocks = vec![(0, 0); scenario.machines()];
     scenario.upgraded_at_ms = vec![0; scenario.machines()];
-    (scenario.clients, scenario.faults, scenario.operators) = (Vec::new(), Vec::new(), Vec::new());
-    (scenario.is_lazy, scenario.has_least_tokens) = (true, false);
+    scenario.clients = Vec::new();
+    scenario.faults = Vec::new();
+    scenario.operators = Vec::new();
+    scenario.is_lazy = true;
+    scenario.has_least_tokens = false;
 }

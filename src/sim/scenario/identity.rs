@@ -44,8 +44,8 @@ fn moves(scenario: &mut Scenario, random: &mut StdRng) {
     // that.
     scenario.faults.retain(|planned| !matches!(planned.fault, Fault::StartCopy { .. }));
     for _ in 0..random.random_range(1..=4) {
-        let (at_ms, for_ms) =
-            (random.random_range(FIRST_AT_MS..55_000), random.random_range(50..4_000));
+        let at_ms = random.random_range(FIRST_AT_MS..55_000);
+        let for_ms = random.random_range(50..4_000);
         let node = random.random_range(0..nodes);
         let faults = match random.random_range(0..3) {
             0 => vec![Fault::Move { node }],
@@ -84,8 +84,8 @@ fn snapshots(scenario: &mut Scenario, random: &mut StdRng) {
 
 fn restore_all(scenario: &mut Scenario, random: &mut StdRng) {
     calm_down(scenario);
-    let (at_ms, for_ms) =
-        (random.random_range(FIRST_AT_MS..25_000), random.random_range(3_000..20_000));
+    let at_ms = random.random_range(FIRST_AT_MS..25_000);
+    let for_ms = random.random_range(3_000..20_000);
     let fault = Fault::RestoreAll { is_stopped: random.random_bool(0.7) };
     scenario.faults.push(PlannedFault { at_ms, for_ms, fault });
 }

@@ -79,7 +79,9 @@ fn script<'a>(
     (writer, nodes): (usize, usize),
     random: &mut StdRng,
 ) -> Vec<Step> {
-    let (mut steps, mut at_ms, mut think_ms) = (Vec::new(), 0, 0);
+    let mut steps = Vec::new();
+    let mut at_ms = 0;
+    let mut think_ms = 0;
     for step in &plan.steps {
         at_ms += step.think_ms;
         think_ms += step.think_ms;
@@ -98,7 +100,9 @@ fn script<'a>(
             _ => continue,
         };
         let think_ms = std::mem::take(&mut think_ms);
-        let (level, sloppy, hangs_up_ms) = (Level::Quorum, false, None);
+        let level = Level::Quorum;
+        let sloppy = false;
+        let hangs_up_ms = None;
         let timeout_ms = 3_000;
         steps.push(Step {
             think_ms,
@@ -113,9 +117,14 @@ fn script<'a>(
     }
     // Fills the script up to its usual length with reads.
     for number in steps.len()..plan.steps.len() {
-        let (key, node, call) = (number % FREE_KEYS, number % nodes, Call::GetTwice);
-        let (level, sloppy, hangs_up_ms) = (Level::Quorum, false, None);
-        let (think_ms, timeout_ms) = (100, 3_000);
+        let key = number % FREE_KEYS;
+        let node = number % nodes;
+        let call = Call::GetTwice;
+        let level = Level::Quorum;
+        let sloppy = false;
+        let hangs_up_ms = None;
+        let think_ms = 100;
+        let timeout_ms = 3_000;
         let step = Step { think_ms, key, node, call, level, sloppy, timeout_ms, hangs_up_ms };
         steps.push(step);
     }

@@ -57,8 +57,8 @@ pub(crate) enum SitesChange {
 impl SitesScenario {
     /// Every fourth seed edits documents. The others use siblings and `lww`, and a third of them roll a site back.
     pub(crate) fn from_seed(seed: u64) -> Self {
-        let (mut scenario, random) =
-            (Self::draw(seed), &mut StdRng::seed_from_u64(seed ^ 0x517e_7000));
+        let mut scenario = Self::draw(seed);
+        let random = &mut StdRng::seed_from_u64(seed ^ 0x517e_7000);
         let site = random.random_range(0..scenario.sites.len());
         if random.random_bool(0.3) {
             fill_disks(random, &mut scenario.sites[site]);
@@ -197,7 +197,8 @@ fn fill_disks(random: &mut StdRng, site: &mut Scenario) {
 
 /// Moves all clocks of a site by up to 100 s, and later back.
 fn move_clocks(random: &mut StdRng, site: &mut Scenario) {
-    let ((from_ms, for_ms), by_ms) = (period(random), random.random_range(-100_000..100_000));
+    let (from_ms, for_ms) = period(random);
+    let by_ms = random.random_range(-100_000..100_000);
     for node in 0..site.clocks.len() {
         let jump = |(at_ms, by_ms)| PlannedFault {
             at_ms,
@@ -221,7 +222,8 @@ fn keys_and_clients(random: &mut StdRng) -> (Vec<KeyPlan>, Vec<ClientPlan>) {
     const SLOWER: usize = 4;
     let (mut keys, mut clients) = workload::plan(random, FEWEST_NODES, 1);
     for (number, key) in keys.iter_mut().enumerate().filter(|(_, it)| it.kind != KeyKind::Lww) {
-        (key.bucket, key.name) = (RESIZED_BUCKET, format!("k{number}"));
+        key.bucket = RESIZED_BUCKET;
+        key.name = format!("k{number}");
     }
     for ClientPlan { steps } in &mut clients {
         steps.truncate(steps.len() / SLOWER);
@@ -244,7 +246,8 @@ fn two_of(random: &mut StdRng, sites: usize) -> (usize, usize) {
 }
 
 fn cut(random: &mut StdRng, sites: usize) -> PlannedCut {
-    let ((from, to), (at_ms, for_ms)) = (two_of(random, sites), period(random));
+    let (from, to) = two_of(random, sites);
+    let (at_ms, for_ms) = period(random);
     PlannedCut { at_ms, for_ms, from, to, is_refused: random.random_bool(0.4) }
 }
 

@@ -94,7 +94,8 @@ fn in_its_place(
     random: &mut StdRng,
     [first, second]: [&'static str; 2],
 ) -> Vec<PlannedAction> {
-    let (home, away) = (scenario.replication_factor, size_of_its_own(scenario, random));
+    let home = scenario.replication_factor;
+    let away = size_of_its_own(scenario, random);
     let there = random.random_range(4_000..10_000);
     let back = there + random.random_range(1_000..10_000);
     let gone = back + random.random_range(9_000..20_000);
@@ -115,7 +116,8 @@ fn on_its_heels(
     random: &mut StdRng,
     [first, second]: [&'static str; 2],
 ) -> Vec<PlannedAction> {
-    let (home, away) = (scenario.replication_factor, size_of_its_own(scenario, random));
+    let home = scenario.replication_factor;
+    let away = size_of_its_own(scenario, random);
     let at_ms = random.random_range(15_000..20_000);
     let slow = random.random_range(0..scenario.nodes);
     let slow = [slow, (slow + 1) % scenario.nodes];

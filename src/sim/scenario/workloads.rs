@@ -52,7 +52,8 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
         kind: KeyKind::Free,
     };
     let keys = if scenario.seed < FINDERS_FROM { EDITED_KEYS + 4 } else { 5 };
-    (scenario.keys, scenario.clients) = ((0..keys).map(key).collect(), Vec::new());
+    scenario.keys = (0..keys).map(key).collect();
+    scenario.clients = Vec::new();
     scenario.workload = match scenario.seed {
         ..FINDERS_FROM => Workload::Editors,
         FINDERS_FROM..SESSIONS_FROM => Workload::Finders,

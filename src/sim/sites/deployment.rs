@@ -60,10 +60,11 @@ impl Deployment {
     }
 
     fn start(sites: &[Scenario], options: &Options, trace: Trace) -> Self {
-        let (network, history) =
-            (SiteNetwork::new(sites[0].seed, trace.clone()), History::default());
+        let network = SiteNetwork::new(sites[0].seed, trace.clone());
+        let history = History::default();
         let start = |(site, scenario): (usize, &Scenario)| {
-            let (history, sites) = (history.clone(), Some(network.transport_of(site)));
+            let history = history.clone();
+            let sites = Some(network.transport_of(site));
             let around = Surroundings { trace: trace.at_site(name_of(site)), history, sites };
             let Scenario { nodes, replication_factor: n, partitions, .. } = scenario;
             around.trace.note("site", &format!("{nodes} nodes, N={n}, {partitions} partitions"));
@@ -94,7 +95,8 @@ impl Deployment {
             for &at in &all {
                 let patch = self.list_of_sites(at, &all);
                 let share = |node: Arc<Node>| {
-                    let (bucket, patch) = (bucket.clone(), patch.clone());
+                    let bucket = bucket.clone();
+                    let patch = patch.clone();
                     async move { node.patch_bucket(bucket, patch).await.map(drop) }
                 };
                 self.insist(at, &format!("shares {bucket}"), share).await?;
@@ -144,7 +146,8 @@ impl Deployment {
         };
         let request = |node: Arc<Node>| {
             // An earlier attempt may have removed the site, although no response arrived.
-            let (is_done, order) = (matches!(order, SiteOrder::Remove) && is_gone(), order.clone());
+            let is_done = matches!(order, SiteOrder::Remove) && is_gone();
+            let order = order.clone();
             async move {
                 match node.change_site(site_name(about), order).await {
                     Err(TopologyError::Site(SiteError::Unknown(_))) if is_done => Ok(()),
@@ -180,7 +183,8 @@ impl Deployment {
 
     /// Waits until a site has stored that it was rolled back. If a node looks older than its peers, that begins an era.
     pub(crate) async fn halts(&self, site: usize) -> Checked {
-        let (observer, until) = (&self.worlds[site].observer, Instant::now() + ACCEPTED_WITHIN);
+        let observer = &self.worlds[site].observer;
+        let until = Instant::now() + ACCEPTED_WITHIN;
         let has_noticed = |history: &SiteHistory| history.halt.is_some() || history.era > 0;
         while !observer
             .latest_state()
@@ -220,7 +224,8 @@ impl Deployment {
             };
             for bucket in self.buckets() {
                 let request = |node: Arc<Node>| {
-                    let (bucket, check) = (bucket.clone(), check.clone());
+                    let bucket = bucket.clone();
+                    let check = check.clone();
                     async move {
                         let has_all =
                             node.answer_site(bucket, check).await?.caught_up_ms >= Some(now_ms);
@@ -240,7 +245,8 @@ impl Deployment {
         what: &str,
         request: impl Fn(Arc<Node>) -> F,
     ) -> Checked {
-        let (world, until) = (&self.worlds[at], Instant::now() + ACCEPTED_WITHIN);
+        let world = &self.worlds[at];
+        let until = Instant::now() + ACCEPTED_WITHIN;
         let mut last = "no response".to_owned();
         for number in (0..world.machines.len()).cycle().take_while(|_| Instant::now() < until) {
             let send = |node| futures_util::FutureExt::map(request(node), Some);

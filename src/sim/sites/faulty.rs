@@ -88,7 +88,8 @@ impl FaultyRun<'_> {
     }
 
     async fn roll_back(&self, site: usize, pause: Duration) -> Checked {
-        let (sites, snapshots) = (self.sites, self.sites.snapshots(site));
+        let sites = self.sites;
+        let snapshots = self.sites.snapshots(site);
         // A real grace lasts a day, so a pull's lag hardly matters. Here it lasts seconds, so wait for the pulls.
         sleep(pause + sites.worlds[site].scenario.gc_grace).await;
         let pulled = self.visits.quorum_writes();
@@ -105,7 +106,8 @@ impl FaultyRun<'_> {
     async fn client(&self, number: usize) {
         let worlds = &self.sites.worlds;
         let mut random = StdRng::seed_from_u64(worlds[0].scenario.seed ^ number as u64);
-        let (mut client, mut choice) = (Client::new(number, Arc::clone(&worlds[0])), number / 2);
+        let mut client = Client::new(number, Arc::clone(&worlds[0]));
+        let mut choice = number / 2;
         for step in &self.scenario.clients[number].steps {
             worlds[0].pause(Duration::from_millis(step.think_ms)).await;
             choice += usize::from(number % 2 == 1 && random.random_bool(0.3));

@@ -162,13 +162,15 @@ impl SiteNetwork {
     /// Sets the usual delay of a message. `loss` is the probability of a lost message, and also of a late one.
     pub(crate) fn set_weather(&self, delay_ms: RangeInclusive<u64>, loss: f64) {
         let mut state = self.state.lock();
-        (state.delay_ms, state.loss) = (delay_ms, loss);
+        state.delay_ms = delay_ms;
+        state.loss = loss;
     }
 
     /// Blocks calls of the site `from` to the site `to`.
     pub(crate) fn block(&self, from: usize, to: usize, blockage: Blockage) -> Gate {
         self.trace.note("gate", &format!("{} calls {}: {blockage:?}", name_of(from), name_of(to)));
-        let (caught, opened) = (AtomicUsize::new(0), CancellationToken::new());
+        let caught = AtomicUsize::new(0);
+        let opened = CancellationToken::new();
         let gate = Arc::new(GateState { pair: (from, to), blockage, caught, opened });
         self.state.lock().gates.push(Arc::clone(&gate));
         Gate(gate)
@@ -261,7 +263,8 @@ impl SiteTransport for SiteUplink {
         bucket: &'a Bucket,
         request: &'a ReplicationRequest,
     ) -> BoxFuture<'a, Result<ReplicationResponse, SiteFailure>> {
-        let (asked, sent) = (bucket.clone(), request.clone());
+        let asked = bucket.clone();
+        let sent = request.clone();
         let work = |node: Arc<Node>| async move { Some(node.answer_site(asked, sent).await) };
         Box::pin(async move {
             self.note(&format!("-> {url} {bucket}"), &request.ask);

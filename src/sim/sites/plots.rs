@@ -105,7 +105,8 @@ pub fn plot_against(bug: PlantedBug) -> Option<u64> {
 
 pub(super) fn run(seed: u64, options: &Options) -> RunOutcome {
     let plot = &PLOTS[((seed - PLOTS_FROM) % PLOT_COUNT) as usize];
-    let (mut random, is_lww) = (StdRng::seed_from_u64(seed), plot.kind == KeyKind::Lww);
+    let mut random = StdRng::seed_from_u64(seed);
+    let is_lww = plot.kind == KeyKind::Lww;
     let bucket = if is_lww { "lww" } else { "free" };
     let key = KeyPlan { bucket, name: "k".into(), kind: plot.kind.clone() };
     // In `lww` plots, run anti-entropy seldom. Otherwise a value that must stay on one replica would spread too early.

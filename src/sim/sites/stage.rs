@@ -110,7 +110,8 @@ impl SiteStage<'_> {
         let lifespan = ttl.parse().expect("plots have valid ttls");
         let intent = Some(Intent { key: value as u128, request: 0 });
         self.request(site, "a write with a ttl", |node, path| async move {
-            let (content, conditions) = (content(value), Vec::new());
+            let content = content(value);
+            let conditions = Vec::new();
             let mutation = Mutation { path, content, seen: Seen::Nothing, conditions };
             node.write(Write { lifespan, intent, ..Write::new(mutation, at_all()) })
                 .await
@@ -291,7 +292,8 @@ impl SiteStage<'_> {
     /// Releases the messages that `gate` holds. If the site had purged the key, checks that they bring no record back,
     /// not even a tombstone.
     pub(super) async fn nothing_returns(&self, site: usize, gate: Gate) -> Checked {
-        let (was_purged, begun) = (self.all_hold(site, Record::is_absent), Instant::now());
+        let was_purged = self.all_hold(site, Record::is_absent);
+        let begun = Instant::now();
         drop(gate);
         while was_purged && begun.elapsed() < ROUND_TIME {
             sleep(Duration::from_millis(100)).await;

@@ -104,7 +104,8 @@ impl<'a> Visits<'a> {
     }
 
     fn check_lag(&self, site: usize) -> Checked {
-        let (world, writes) = (&self.sites.worlds[site], self.writes.borrow());
+        let world = &self.sites.worlds[site];
+        let writes = self.writes.borrow();
         // Skip runs with clock jumps. A restarted node measures its downtime by the wall clock, so a jump can make the
         // reported lag wrong.
         let jumps =
@@ -119,12 +120,15 @@ impl<'a> Visits<'a> {
         for write in
             writes.iter().filter(lacks).filter(|it| !self.may_be_rolled_back(it.number, it.site))
         {
-            let (name, age) = (site_name(write.site), write.at.elapsed().as_secs_f64());
+            let name = site_name(write.site);
+            let age = write.at.elapsed().as_secs_f64();
             let mut lags = views.iter().filter_map(|view| {
                 view.sites.get(&name)?.buckets.get(&write.path.bucket)?.behind_seconds
             });
             if let Some(lag) = lags.find(|lag| *lag < age) {
-                let (now, path, dot) = (self.sites.trace.now_ms(), &write.path, write.dot);
+                let now = self.sites.trace.now_ms();
+                let path = &write.path;
+                let dot = write.dot;
                 let text = format!(
                     "at {now} ms a node is {lag} s behind {name}, but no disk has {dot} of {path:?}, which is {age} s old"
                 );
@@ -144,7 +148,8 @@ impl<'a> Visits<'a> {
     }
 
     fn stored_or_purged(&self, site: usize) -> BTreeMap<KeyPath, Context> {
-        let (mut known, machines) = (self.purged(), &self.sites.worlds[site].machines);
+        let mut known = self.purged();
+        let machines = &self.sites.worlds[site].machines;
         for (key, stored) in machines.iter().flat_map(|it| it.snapshot().entries(Space::Records)) {
             if let (Ok((_, path)), Ok(record)) =
                 (parse_record_key(&key), Record::from_stored_bytes(stored))
@@ -157,7 +162,8 @@ impl<'a> Visits<'a> {
 
     /// Checks a remaining site's final records against the requests at all sites.
     pub(super) fn check(&self, site: usize) -> Vec<Violation> {
-        let (mut evidence, site_of) = (self.evidence(site), self.site_of.borrow());
+        let mut evidence = self.evidence(site);
+        let site_of = self.site_of.borrow();
         let mut violations = properties::check_across_sites(&evidence);
         // Until it has rejoined, a restored site shows its clients older data.
         evidence.promises.is_honest &=
@@ -171,7 +177,8 @@ impl<'a> Visits<'a> {
     }
 
     fn evidence(&self, site: usize) -> Evidence {
-        let (worlds, members) = (&self.sites.worlds, self.sites.members());
+        let worlds = &self.sites.worlds;
+        let members = self.sites.members();
         let mut recorded = self.sites.history.recorded();
         let is_lost = |(number, at): &(&usize, &usize)| {
             !members.contains(at) || self.may_be_rolled_back(**number, **at)

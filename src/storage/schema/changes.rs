@@ -72,7 +72,8 @@ impl FeedRows {
 
     /// The rows that map keys to entries, except those of some vnodes. The vnodes have to be in ascending order.
     pub fn keys_outside(self, vnodes: impl IntoIterator<Item = VnodeId>) -> Vec<KeyRange> {
-        let (mut ranges, mut rest) = (Vec::new(), self.keys());
+        let mut ranges = Vec::new();
+        let mut rest = self.keys();
         for KeyRange { start, end } in vnodes.into_iter().map(|vnode| self.keys_of(vnode)) {
             ranges.push(KeyRange::new(rest.start.clone(), start));
             rest = rest.resume_at(end.unwrap_or_default());

@@ -44,7 +44,8 @@ pub fn parse_noted_key(bytes: &[u8]) -> Result<Noted, ForeignKey> {
     };
     let parsed = dated.split_at_checked(super::VNODE_PREFIX_BYTES).and_then(|(vnode, rest)| {
         let (from_ms, path) = rest.split_first_chunk::<8>()?;
-        let (vnode, path) = (super::parse_vnode_key(vnode)?, KeyPath::from_bytes(path)?);
+        let vnode = super::parse_vnode_key(vnode)?;
+        let path = KeyPath::from_bytes(path)?;
         Some(Noted { vnode, path, from_ms: u64::from_be_bytes(*from_ms) })
     });
     parsed.ok_or_else(|| ForeignKey(Bytes::copy_from_slice(bytes)))
@@ -91,7 +92,8 @@ mod tests {
             vnode in vnodes(), other in vnodes(), path in paths(), from_ms: u32, until_ms: u32,
         ) {
             let record = record_key(vnode, &path);
-            let (from_ms, until_ms) = (u64::from(from_ms), u64::from(until_ms));
+            let from_ms = u64::from(from_ms);
+            let until_ms = u64::from(until_ms);
             let key = dated_key(from_ms, &record);
             prop_assert_eq!(
                 parse_noted_key(&key),

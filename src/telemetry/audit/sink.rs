@@ -45,7 +45,8 @@ impl AuditSink {
     pub(super) fn open(path: Option<PathBuf>) -> io::Result<Self> {
         let file = path.map(|path| open_file(&path).map(|file| (path, file))).transpose()?;
         let queue = Arc::new(AuditQueue::default());
-        let (shared, output) = (Arc::clone(&queue), AuditOutput { file, has_failed: false });
+        let shared = Arc::clone(&queue);
+        let output = AuditOutput { file, has_failed: false };
         std::thread::Builder::new().name("audit".into()).spawn(move || shared.write_to(output))?;
         Ok(Self(queue))
     }

@@ -151,7 +151,8 @@ impl KeyUse<'_> {
 impl Usage {
     /// Counts one use.
     pub fn count(&self, used: &KeyUse<'_>) {
-        let (bucket, traffic) = (used.bucket, used.traffic());
+        let bucket = used.bucket;
+        let traffic = used.traffic();
         let of_bucket = self.hasher.hash_one(bucket);
         let keyed = used.key.map(|key| (key, self.hasher.hash_one((of_bucket, key))));
         let (mut tables, now) = self.tables();

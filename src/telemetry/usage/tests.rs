@@ -3,9 +3,10 @@ use tokio::time::advance;
 use super::*;
 
 fn use_key(usage: &Usage, (bucket, key): (&str, &str), siblings: usize) {
-    let (bucket, key) =
-        (Bucket::new(bucket).expect("valid"), Key::new(key.to_owned()).expect("valid"));
-    let (kind, siblings) = (UseKind::Write, Some(siblings));
+    let bucket = Bucket::new(bucket).expect("valid");
+    let key = Key::new(key.to_owned()).expect("valid");
+    let kind = UseKind::Write;
+    let siblings = Some(siblings);
     usage.count(&KeyUse {
         kind,
         bucket: &bucket,
@@ -68,9 +69,11 @@ async fn a_key_is_listed_while_it_has_many_siblings() {
 #[tokio::test(start_paused = true)]
 async fn one_large_request_is_listed_among_many_small_ones() {
     let usage = Usage::default();
-    let (bucket, key) =
-        (Bucket::new("films").expect("valid"), Key::new("k".to_owned()).expect("valid"));
-    let (kind, bytes, token) = (UseKind::Read, 1 << 20, Some("cinema"));
+    let bucket = Bucket::new("films").expect("valid");
+    let key = Key::new("k".to_owned()).expect("valid");
+    let kind = UseKind::Read;
+    let bytes = 1 << 20;
+    let token = Some("cinema");
     usage.count(&KeyUse { kind, bucket: &bucket, key: Some(&key), bytes, siblings: None, token });
     for i in 0..10 * busiest::MAX_NAMES {
         (0..2 + i % 5).for_each(|_| use_key(&usage, (&format!("b{i}"), "k"), 1));

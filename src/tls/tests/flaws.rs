@@ -34,7 +34,8 @@ impl Signer {
             Some(by) => params.signed_by(&key, &by.issuer),
             None => params.self_signed(&key),
         };
-        let (pem, text) = (certificate.expect("signed").pem(), key.serialize_pem());
+        let pem = certificate.expect("signed").pem();
+        let text = key.serialize_pem();
         Self { pem, key: text, issuer: Issuer::new(params, key) }
     }
 
@@ -226,7 +227,8 @@ fn a_missing_intermediate_certificate_on_the_client_port_causes_a_warning() {
     let (shown, shown_key) =
         Signer::new("Public", Some(&Signer::new("World", None, 2100)), 2100).node();
     let held = Held::new(node, key, &root.pem);
-    let (certificate, key) = (held.file("shown.pem"), held.file("shown-key.pem"));
+    let certificate = held.file("shown.pem");
+    let key = held.file("shown-key.pem");
     fs::write(&certificate, shown).expect("written");
     fs::write(&key, shown_key).expect("written");
     let files = Files { clients: PairFiles { certificate, key }, ..held.files() };

@@ -53,8 +53,8 @@ impl Folder {
     /// Issues a certificate from the CA `by`, and stores it with its key under the name `file`.
     fn sign(&self, (by, file): (&str, &str), kind: Kind, name: &str, days: u32) {
         let PairFiles { certificate, key } = self.pair(by);
-        let (pem, secret) =
-            (fs::read(&certificate).expect("there"), fs::read(&key).expect("there"));
+        let pem = fs::read(&certificate).expect("there");
+        let secret = fs::read(&key).expect("there");
         let authority = Authority::open(&certificate, &pem, (&key, &secret)).expect("a pair");
         let key = PrivateKey::generate().expect("random");
         let wanted = Wanted { kind, name, addresses: &[], days };
@@ -63,7 +63,8 @@ impl Folder {
     }
 
     fn files(&self, name: &str) -> Files {
-        let (clients, peers) = (self.pair(name), self.pair(name));
+        let clients = self.pair(name);
+        let peers = self.pair(name);
         Files {
             node: NodeId::new("node-1").expect("valid"),
             clients,
@@ -118,7 +119,8 @@ fn serial(path: &Path) -> starling_types::Serial {
 #[tokio::test]
 async fn two_nodes_with_the_same_ca_identify_each_other() {
     let folder = Folder::new();
-    let (one, other) = (folder.node("one"), folder.node("other"));
+    let one = folder.node("one");
+    let other = folder.node("other");
     let (dialled, accepted) = meet(&one, &other).await;
     assert_eq!(dialled.expect("trusted").id.as_str(), "node-1");
     assert_eq!(accepted.expect("trusted").id.as_str(), "node-1");
@@ -134,8 +136,10 @@ fn generated_keys_use_p256() {
 
 #[tokio::test]
 async fn untrusted_certificates_are_rejected_by_both_sides() {
-    let (folder, elsewhere) = (Folder::new(), Folder::new());
-    let (one, stranger) = (folder.node("one"), elsewhere.node("one"));
+    let folder = Folder::new();
+    let elsewhere = Folder::new();
+    let one = folder.node("one");
+    let stranger = elsewhere.node("one");
     for (dialled, accepted) in [meet(&one, &stranger).await, meet(&stranger, &one).await] {
         assert!(dialled.is_err() && accepted.is_err());
     }
@@ -144,7 +148,8 @@ async fn untrusted_certificates_are_rejected_by_both_sides() {
 #[tokio::test]
 async fn a_revoked_certificate_is_refused_by_both_sides_and_on_open_connections() {
     let folder = Folder::new();
-    let (one, revoked) = (folder.node("one"), folder.node("revoked"));
+    let one = folder.node("one");
+    let revoked = folder.node("revoked");
     let (_, accepted) = meet(&revoked, &one).await;
     let mut standing = accepted.expect("not revoked yet").standing;
     assert!(standing.holds());
@@ -202,7 +207,8 @@ fn an_expired_certificate_is_rejected_and_a_near_expiry_causes_a_warning() {
 #[tokio::test]
 async fn changed_files_are_reloaded_unless_they_are_broken() {
     let folder = Folder::new();
-    let (node, other) = (folder.node("one"), folder.node("other"));
+    let node = folder.node("one");
+    let other = folder.node("other");
     let old = serial(&folder.file("one"));
     other.revoked().set([old].into());
     assert!(meet(&node, &other).await.1.is_err());
@@ -222,7 +228,8 @@ async fn changed_files_are_reloaded_unless_they_are_broken() {
 #[tokio::test]
 async fn a_certificate_is_loaded_once_it_becomes_valid() {
     let folder = Folder::new();
-    let (node, other) = (folder.node("one"), folder.node("other"));
+    let node = folder.node("one");
+    let other = folder.node("other");
     other.revoked().set([serial(&folder.file("one"))].into());
     folder.sign(("authority", "one"), Kind::Node, "node-1", 9);
     let now = UnixTime::now();
@@ -235,7 +242,8 @@ async fn a_certificate_is_loaded_once_it_becomes_valid() {
 
 #[tokio::test]
 async fn only_a_client_certificate_identifies_a_client() {
-    let (folder, elsewhere) = (Folder::new(), Folder::new());
+    let folder = Folder::new();
+    let elsewhere = Folder::new();
     let node = folder.node("one");
     folder.sign(("authority", "app"), Kind::Client, "app", 9);
     elsewhere.sign(("authority", "app"), Kind::Client, "app", 9);

@@ -31,7 +31,8 @@ impl Client<'_> {
 
     /// Writes a new value in the key's session. Half of the writes of an ordinary bucket use `one`.
     pub(crate) async fn put_in_session(&mut self, key: &str) {
-        let (session, value) = (self.take_session(key), self.unique());
+        let session = self.take_session(key);
+        let value = self.unique();
         let at_one = !self.workload.is_exact() && self.random.random_bool(0.5);
         let level = if at_one { "?consistency=one" } else { "" };
         let target = self.run.path("kv", self.workload, key) + level;

@@ -39,7 +39,8 @@ fn went_back<'a>(uses: &[KeyUse<'a>], workload: &Workload) -> Option<Vec<&'a Ope
     // For each value that is gone, the last page with it and the first one without it.
     let mut gone: BTreeMap<&String, [&Operation; 2]> = BTreeMap::new();
     for pair in pages.windows(2) {
-        let (before, after) = (pair[0], pair[1]);
+        let before = pair[0];
+        let after = pair[1];
         if let Some([had, lacked]) = after.values.iter().find_map(|value| gone.get(value)) {
             return Some(vec![had, lacked, after.operation]);
         }
@@ -72,6 +73,7 @@ fn went_back<'a>(uses: &[KeyUse<'a>], workload: &Workload) -> Option<Vec<&'a Ope
 /// Returns the final key listing and the follower's final state, if they disagree about this key.
 fn differs<'a>(uses: &[KeyUse<'a>]) -> Option<Vec<&'a Operation>> {
     let last = |kind| uses.iter().rev().find(|it| it.operation.kind == kind);
-    let (list, copy) = (last(Kind::LastList)?, last(Kind::FollowerCopy)?);
+    let list = last(Kind::LastList)?;
+    let copy = last(Kind::FollowerCopy)?;
     (list.values != copy.values).then(|| vec![list.operation, copy.operation])
 }

@@ -49,7 +49,9 @@ pub fn judge(history: &History, expects_fresh: bool) -> Report {
         let weak = operations.to_mut().iter_mut().filter(|it| it.is_weak_read());
         weak.for_each(|read| read.kind = Kind::Read);
     }
-    let (mut findings, mut doubts, mut workloads) = (Vec::new(), Vec::new(), Vec::new());
+    let mut findings = Vec::new();
+    let mut doubts = Vec::new();
+    let mut workloads = Vec::new();
     for name in &history.run.workloads {
         let Some(workload) = WORKLOADS.iter().chain(SITE_WORKLOADS).find(|it| it.name == name)
         else {
@@ -97,7 +99,8 @@ pub fn judge(history: &History, expects_fresh: bool) -> Report {
 /// Counts the findings of each anomaly, and keeps the first few.
 fn count_and_choose(mut findings: Vec<Finding>) -> (BTreeMap<Anomaly, usize>, Vec<Finding>) {
     findings.sort_by_key(|it| (it.anomaly, it.operations.first().map(|first| first.begun_us)));
-    let (mut counts, mut shown) = (BTreeMap::new(), BTreeMap::new());
+    let mut counts = BTreeMap::new();
+    let mut shown = BTreeMap::new();
     findings.retain(|finding| {
         *counts.entry(finding.anomaly).or_default() += 1;
         let examples = shown.entry((finding.anomaly, finding.workload.clone())).or_insert(0);
@@ -248,7 +251,8 @@ impl<'a> Evidence<'a> {
                     _ => operation.items.clone(),
                 };
             }
-            let (workload, attempts) = (operation.workload.clone(), operation.attempts.clone());
+            let workload = operation.workload.clone();
+            let attempts = operation.attempts.clone();
             Operation { workload, items, attempts, page: operation.page.clone(), ..*operation }
         });
         let mut operations: Vec<Operation> = narrowed.collect();

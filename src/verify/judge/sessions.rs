@@ -100,7 +100,8 @@ fn within_key<'a>(session: &[KeyUse<'a>], writes: &ValueWrites<'a>) -> Option<Se
     // For each replaced value, the last operation with it and the first one without it.
     let mut gone: BTreeMap<&String, [&'a Operation; 2]> = BTreeMap::new();
     for pair in session.windows(2) {
-        let (before, after) = (pair[0], pair[1]);
+        let before = pair[0];
+        let after = pair[1];
         for value in before.values.iter().filter(|value| !after.values.contains(value)) {
             let Some(write) = writes.get(value) else { continue };
             if misses(&after, write, writes) {

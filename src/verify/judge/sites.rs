@@ -16,7 +16,8 @@ pub(super) fn check(
     operations: &[Operation],
 ) -> (Vec<Finding>, Vec<String>) {
     let all = Evidence::of(workload, operations);
-    let (mut findings, mut doubts) = (differences(&all), Vec::new());
+    let mut findings = differences(&all);
+    let mut doubts = Vec::new();
     for (site, facts) in (1..).zip(sites) {
         let (own, foreign): (Vec<&Operation>, Vec<_>) =
             all.operations.iter().partition(|it| it.site == Some(site));

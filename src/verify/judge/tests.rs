@@ -131,7 +131,8 @@ fn a_write_in_doubt_hides_no_lost_write_of_an_exact_bucket() {
 #[test]
 fn a_follower_gets_no_lower_revision_no_deleted_value_and_no_smaller_set() {
     let back = [(FollowerWentBack, vec![50, 60])];
-    let (first, second) = (revision(1, op(Write, 0, "a")), revision(2, op(Write, 1, "b")));
+    let first = revision(1, op(Write, 0, "a"));
+    let second = revision(2, op(Write, 1, "b"));
     let pages = [revision(2, op(Changes, 50, "b")), revision(1, op(Changes, 60, "a"))];
     assert_eq!(found("register", &[[first, second], pages].concat()), back);
     let deleted = [op(Write, 0, "a"), op(Write, 10, ""), op(Changes, 50, ""), op(Changes, 60, "a")];
@@ -226,7 +227,8 @@ fn followers_and_replicas_end_with_the_state_of_the_bucket() {
 
 #[test]
 fn a_file_is_read_back_only_if_it_is_a_whole_history() {
-    let (history, mut file) = (history("one-writer", &sound()), Vec::new());
+    let history = history("one-writer", &sound());
+    let mut file = Vec::new();
     history.write(&mut file).unwrap();
     assert_eq!(History::read(&file[..]).unwrap(), history);
     let text = String::from_utf8(file).unwrap();
@@ -296,7 +298,8 @@ fn showing(kind: Kind, at: u64, edits: u64) -> Operation {
 
 #[test]
 fn a_conditional_write_removes_only_the_edits_that_its_holder_has_seen() {
-    let (ok, nothing) = (Outcome::Ok, |kind| op(kind, 50, ""));
+    let ok = Outcome::Ok;
+    let nothing = |kind| op(kind, 50, "");
     assert_eq!(after_removals(&[(7, ok)], nothing(LastList)), []);
     assert_eq!(after_removals(&[(3, ok)], nothing(LastList)), [(LostWrite, vec![4, 20, 50])]);
     assert_eq!(after_removals(&[(3, ok)], nothing(Read)), [(StaleRead, vec![4, 20, 50])]);

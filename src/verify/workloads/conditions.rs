@@ -30,7 +30,8 @@ const AT_ONCE: u32 = 5;
 const BURSTS: u32 = 2;
 
 async fn step(client: &mut Client<'_>) {
-    let (key, mut tokens) = (format!("k{}-{}", client.number, client.steps), Vec::new());
+    let key = format!("k{}-{}", client.number, client.steps);
+    let mut tokens = Vec::new();
     for burst in 0..BURSTS {
         let edit = |place| json!({"increment": {"/edits": 1_u64 << (burst * AT_ONCE + place)}});
         let edits: Vec<Value> = (0..AT_ONCE).map(edit).collect();

@@ -63,7 +63,8 @@ async fn step(client: &mut Client<'_>) {
     let key = client.recent_key(KEYS);
     let seen = if client.steps.is_multiple_of(3) { client.get(&key).await } else { None };
     let values = seen.map(|seen| seen.item.values).unwrap_or_default();
-    let (new, removed) = (client.unique(), parse::<Document<'_>>(&values).open.pop());
+    let new = client.unique();
+    let removed = parse::<Document<'_>>(&values).open.pop();
     let edit = json!({
         "increment": {"/count": 1, "/sum": number(&new)},
         "add": {"/all": [&new], "/open": [&new]},
@@ -97,7 +98,8 @@ struct KeyEdits<'a> {
 
 impl<'a> KeyEdits<'a> {
     fn of(uses: &'a [KeyUse<'a>]) -> Self {
-        let (mut adds, mut removes) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut adds = BTreeMap::new();
+        let mut removes = BTreeMap::<_, Vec<_>>::new();
         let writes = || uses.iter().filter(|it| it.operation.kind == Kind::Write);
         for write in writes() {
             adds.extend(elements(write.values).into_iter().map(|element| (element, write)));

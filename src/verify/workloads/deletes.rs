@@ -25,7 +25,8 @@ async fn step(client: &mut Client<'_>) {
             .write(&key, None, if is_blind { Basis::Blind } else { Basis::Context(&written) })
             .await;
     }
-    let (clients, steps) = (client.clients(), client.steps);
+    let clients = client.clients();
+    let steps = client.steps;
     let writer = client.random.random_range(0..clients);
     let step = client.random.random_range(steps.saturating_sub(RECENT_STEPS)..=steps);
     client.get(&format!("k{writer}-{step}")).await;

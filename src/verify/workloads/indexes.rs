@@ -79,23 +79,27 @@ fn key(period: u64, number: i64) -> String {
 /// Picks a key of the current period, and creates a value without a claim. Most values include the key's own number as
 /// a tag. This tag survives overwrites, so queries for it must find the key even during a write.
 fn new_value(client: &mut Client<'_>) -> (String, IndexedValue) {
-    let (period, number) = (client.period(), client.random.random_range(0..KEYS));
+    let period = client.period();
+    let number = client.random.random_range(0..KEYS);
     let mut tags = Vec::from_iter(client.random.random_bool(0.7).then_some(number));
     for _ in 0..client.random.random_range(0..=2) {
         tags.push(client.random.random_range(NUMBERS));
     }
-    let (group, id) = (client.group(period), client.unique());
+    let group = client.group(period);
+    let id = client.unique();
     (key(period, number), IndexedValue { group, id, tags, ..IndexedValue::default() })
 }
 
 /// Swaps the claims and tags of two keys in one atomic batch. A unique index must allow that.
 async fn swap_claims(client: &mut Client<'_>) {
-    let (period, first) = (client.period(), client.random.random_range(0..KEYS));
+    let period = client.period();
+    let first = client.random.random_range(0..KEYS);
     let keys = [key(period, first), key(period, first + client.random.random_range(1..KEYS))];
     let Some(seen) = client.get_all(&[&keys[0], &keys[1]]).await else { return };
     let writes = seen.iter().zip(seen.iter().rev()).map(|(own, other)| {
         let other = other.item.values.first().map(|json| IndexedValue::parse(json));
-        let (group, id) = (client.group(period), client.unique());
+        let group = client.group(period);
+        let id = client.unique();
         (own, IndexedValue { group, id, ..other.unwrap_or_default() }.to_json())
     });
     let writes: Vec<_> = writes.collect();
@@ -105,7 +109,8 @@ async fn swap_claims(client: &mut Client<'_>) {
 /// Queries the keys of one period, usually the current one. Querying older periods can reveal damage from earlier
 /// faults.
 async fn query(client: &mut Client<'_>, index: &str) {
-    let (now, turn) = (client.period(), (client.steps / STEPS_OF_A_ROUND) as usize + client.number);
+    let now = client.period();
+    let turn = (client.steps / STEPS_OF_A_ROUND) as usize + client.number;
     let period = match client.random.random_range(0..5) {
         0 => client.random.random_range(0..=now),
         1 => now.saturating_sub(1),
@@ -119,7 +124,9 @@ async fn query(client: &mut Client<'_>, index: &str) {
         3 => (None, Some(number - 3), Some(number + 3)),
         _ => (None, None, None),
     };
-    let (index, group) = (index.into(), client.group(period));
-    let (reverse, limit) = (turn % 2 == 1, LIMITS[turn % LIMITS.len()]);
+    let index = index.into();
+    let group = client.group(period);
+    let reverse = turn % 2 == 1;
+    let limit = LIMITS[turn % LIMITS.len()];
     client.find(Query { id: 0, index, group, equal, start, end, reverse, limit }).await;
 }

@@ -58,7 +58,8 @@ async fn a_large_bucket_is_estimated() {
     fill(&cluster, "small", 100, "all").await;
     let listed = retried(&cluster.http_all(), Request::get("/v1/buckets?all=true")).await;
     let listed = listed.expect(200).json();
-    let (large, small) = (&listed["buckets"]["large"], &listed["buckets"]["small"]);
+    let large = &listed["buckets"]["large"];
+    let small = &listed["buckets"]["small"];
     assert!(
         large["estimated"] == true && (680..=920).contains(&large["keys"].as_u64().expect("keys")),
         "{large}"
@@ -69,7 +70,8 @@ async fn a_large_bucket_is_estimated() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exports_for_people_show_json_and_text_as_they_are() {
     let cluster = Cluster::start(1).await;
-    let (shell, file) = (Shell::default().at(&cluster, 0), cluster.folder().join("kinds.json"));
+    let shell = Shell::default().at(&cluster, 0);
+    let file = cluster.folder().join("kinds.json");
     write_all_kinds(&cluster).await;
     let export = format!("export kinds {} --format json", file.display());
     shell.ends(0, &export).await;
@@ -98,7 +100,8 @@ async fn exports_for_people_show_json_and_text_as_they_are() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keep_newer_replaces_only_the_keys_that_are_not_newer_than_their_lines() {
     let cluster = Cluster::start(1).await;
-    let (shell, file) = (Shell::default().at(&cluster, 0), cluster.folder().join("lines"));
+    let shell = Shell::default().at(&cluster, 0);
+    let file = cluster.folder().join("lines");
     for key in ["newer", "older", "deleted"] {
         cluster.ask(0, Request::put(format!("/v1/kv/b/{key}"), "present")).await.expect(204);
     }

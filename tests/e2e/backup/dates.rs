@@ -40,8 +40,10 @@ async fn import(shell: &Shell, arguments: &str, entry: &Value) {
 async fn keep_newer_compares_the_original_dates_of_restored_and_imported_values() {
     let (source, target) = tokio::join!(Cluster::start(1), Cluster::start(1));
     let shell = Shell::new(source.folder());
-    let (at_source, at_target) = (shell.at(&source, 0), shell.at(&target, 0));
-    let (backups, mut old_entries) = (source.folder().join("backups"), Vec::new());
+    let at_source = shell.at(&source, 0);
+    let at_target = shell.at(&target, 0);
+    let backups = source.folder().join("backups");
+    let mut old_entries = Vec::new();
     for (bucket, properties) in BUCKETS {
         at_source.ends(0, &format!("bucket create {bucket} {properties}")).await;
         put(&source, bucket, 1).await;
@@ -54,7 +56,8 @@ async fn keep_newer_compares_the_original_dates_of_restored_and_imported_values(
     at_target.ends(0, &format!("backup restore {}", backups.display())).await;
 
     for ((bucket, properties), old) in BUCKETS.into_iter().zip(old_entries) {
-        let (imported, new) = (format!("imported-{bucket}"), export(&at_source, bucket).await);
+        let imported = format!("imported-{bucket}");
+        let new = export(&at_source, bucket).await;
         at_target.ends(0, &format!("bucket create {imported} {properties}")).await;
         import(&at_target, &imported, &old).await;
         for copy in [bucket, &imported] {

@@ -9,8 +9,10 @@ use crate::http::Request;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn documents_are_restored_and_imported_as_json_that_takes_edits_again() {
     let cluster = Cluster::start(1).await;
-    let (shell, folder) = (Shell::new(cluster.folder()).at(&cluster, 0), cluster.folder());
-    let (target, file) = (folder.join("b"), folder.join("lines"));
+    let shell = Shell::new(cluster.folder()).at(&cluster, 0);
+    let folder = cluster.folder();
+    let target = folder.join("b");
+    let file = folder.join("lines");
     let edit = |key: &str| {
         with_json(
             "POST",
@@ -64,7 +66,8 @@ async fn a_new_backup_has_format_4() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_document_that_is_too_large_only_in_its_stored_form_is_found_before_it_is_sent() {
     let old = Cluster::start(1).await;
-    let (shell, folder) = (Shell::new(old.folder()).at(&old, 0), old.folder());
+    let shell = Shell::new(old.folder()).at(&old, 0);
+    let folder = old.folder();
     let [target, file] = ["b", "lines"].map(|name| folder.join(name).display().to_string());
     shell.ends(0, "bucket set docs --documents true").await;
     let wide: serde_json::Map<_, _> = (0..5_000).map(|i| (format!("f{i}"), json!(1))).collect();

@@ -17,7 +17,8 @@ async fn make_exact(cluster: &Cluster, bucket: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_exact_bucket_needs_a_majority_and_is_restored_from_its_latest_log() {
     let mut cluster = Cluster::start(3).await;
-    let (shell, backups) = (Shell::new(cluster.folder()), cluster.folder().join("b"));
+    let shell = Shell::new(cluster.folder());
+    let backups = cluster.folder().join("b");
     let target = backups.to_str().expect("UTF-8");
     make_exact(&cluster, "stock").await;
     // Raise the revisions, as if this cluster's clocks were far ahead of those of the cluster that restores the backup.
@@ -63,7 +64,8 @@ async fn an_exact_bucket_needs_a_majority_and_is_restored_from_its_latest_log() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_exact_bucket_is_counted_exported_imported_and_cleared() {
     let cluster = Cluster::start(1).await;
-    let (shell, file) = (Shell::default().at(&cluster, 0), cluster.folder().join("lines"));
+    let shell = Shell::default().at(&cluster, 0);
+    let file = cluster.folder().join("lines");
     let keys = async || -> Value {
         shell.json("bucket list --all").await["buckets"]["stock"]["keys"].take()
     };

@@ -23,7 +23,8 @@ fn name(backup: &Value) -> &str {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_five_busy_nodes_with_one_down_is_restored_into_three() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (shell, backups) = (Shell::new(folder.path()), folder.path().join("backups"));
+    let shell = Shell::new(folder.path());
+    let backups = folder.path().join("backups");
     let target = backups.to_str().expect("UTF-8");
     let source = Source::start().await;
     let acknowledged = source.client.progress().await;
@@ -41,8 +42,8 @@ async fn a_backup_of_five_busy_nodes_with_one_down_is_restored_into_three() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backups_share_their_files_and_a_deletion_keeps_those_in_use() {
     let cluster = Cluster::with_large_memtables(3).await;
-    let (shell, backups) =
-        (Shell::new(cluster.folder()).at(&cluster, 0), cluster.folder().join("b"));
+    let shell = Shell::new(cluster.folder()).at(&cluster, 0);
+    let backups = cluster.folder().join("b");
     let target = backups.to_str().expect("UTF-8");
     fill(&cluster, "bulk", 1_000, "all").await;
     let first = shell.json(&format!("backup create {target}")).await;
@@ -61,7 +62,8 @@ async fn backups_share_their_files_and_a_deletion_keeps_those_in_use() {
 
     let data = files_below(&backups.join("files/node-2"));
     let largest = data.iter().max_by_key(|file| file.metadata().expect("it exists").len());
-    let (largest, renamed) = (largest.expect("a file"), backups.join("files/node-2/renamed"));
+    let largest = largest.expect("a file");
+    let renamed = backups.join("files/node-2/renamed");
     fs::rename(largest, &renamed).expect("renamed");
     let (named, _) = shell.ends(1, &format!("backup verify {target}")).await;
     assert_eq!(named, format!("missing: {}\nforeign: {}\n", largest.display(), renamed.display()));
@@ -88,8 +90,8 @@ async fn backups_share_their_files_and_a_deletion_keeps_those_in_use() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn too_few_replicas_make_only_a_partial_backup_which_has_the_hints() {
     let mut cluster = Cluster::start(3).await;
-    let (shell, backups) =
-        (Shell::new(cluster.folder()).at(&cluster, 0), cluster.folder().join("b"));
+    let shell = Shell::new(cluster.folder()).at(&cluster, 0);
+    let backups = cluster.folder().join("b");
     let target = backups.to_str().expect("UTF-8");
     cluster.ask(0, with_json("PUT", "/v1/buckets/single", &json!({"n": 1}))).await.expect(202);
     cluster.wait_settled(0).await;
@@ -124,8 +126,8 @@ async fn too_few_replicas_make_only_a_partial_backup_which_has_the_hints() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_for_single_nodes_that_start_together_make_one_backup() {
     let cluster = Cluster::start(3).await;
-    let (shell, backups) =
-        (Shell::new(cluster.folder()).at(&cluster, 0), cluster.folder().join("b"));
+    let shell = Shell::new(cluster.folder()).at(&cluster, 0);
+    let backups = cluster.folder().join("b");
     let target = backups.to_str().expect("UTF-8");
     fill(&cluster, "bulk", 50, "quorum").await;
     let only =
@@ -146,7 +148,8 @@ async fn commands_for_single_nodes_that_start_together_make_one_backup() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_that_has_failed_continues_where_it_was() {
     let cluster = Cluster::start(1).await;
-    let (shell, backups) = (Shell::new(cluster.folder()), cluster.folder().join("b"));
+    let shell = Shell::new(cluster.folder());
+    let backups = cluster.folder().join("b");
     let target = backups.to_str().expect("UTF-8");
     for bucket in ["a", "b"] {
         fill(&cluster, bucket, 150, "all").await;
@@ -188,7 +191,8 @@ async fn a_restore_that_has_failed_continues_where_it_was() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_checkpoint_needs_a_hold_serves_only_its_files_and_ends_with_the_process() {
     let mut cluster = Cluster::start(1).await;
-    let (hold, checkpoint) = (format!("/v1/holds/{ID}"), format!("/v1/checkpoints/{ID}"));
+    let hold = format!("/v1/holds/{ID}");
+    let checkpoint = format!("/v1/checkpoints/{ID}");
     cluster.ask(0, Request::put(&checkpoint, "")).await.expect_problem(404, "no-such-checkpoint");
     cluster
         .ask(0, Request::put("/v1/checkpoints/..", ""))

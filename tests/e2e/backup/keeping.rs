@@ -11,8 +11,8 @@ use crate::process::eventually;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_cluster_knows_its_last_backup_and_verify_notices_an_old_one() {
     let cluster = Cluster::start(2).await;
-    let (shell, backups) =
-        (Shell::new(cluster.folder()).at(&cluster, 0), cluster.folder().join("b"));
+    let shell = Shell::new(cluster.folder()).at(&cluster, 0);
+    let backups = cluster.folder().join("b");
     let target = backups.display();
     let metric = async || {
         let text = cluster.ask(1, Request::get("/metrics")).await.text();

@@ -11,8 +11,8 @@ use crate::process::eventually;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_values_are_copied_once_verified_and_restored() {
     let mut cluster = Cluster::start(3).await;
-    let (shell, folder) =
-        (Shell::new(cluster.folder()).at(&cluster, 0), cluster.folder().join("b"));
+    let shell = Shell::new(cluster.folder()).at(&cluster, 0);
+    let folder = cluster.folder().join("b");
     let target = folder.display();
     for (keys, new) in [(0..10, 10), (10..12, 2)] {
         write(&cluster, "files", keys, 0).await;

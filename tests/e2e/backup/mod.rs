@@ -183,9 +183,10 @@ struct BusyClient {
 
 impl BusyClient {
     fn start(cluster: &Cluster) -> Self {
-        let (acknowledged, stop) =
-            (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
-        let (count, stopped) = (Arc::clone(&acknowledged), Arc::clone(&stop));
+        let acknowledged = Arc::new(AtomicUsize::new(0));
+        let stop = Arc::new(AtomicBool::new(false));
+        let count = Arc::clone(&acknowledged);
+        let stopped = Arc::clone(&stop);
         let mut nodes: Vec<Client> = (0..4).map(|i| Client::new(cluster.http(i))).collect();
         let task = tokio::spawn(async move {
             while !stopped.load(Ordering::SeqCst) {

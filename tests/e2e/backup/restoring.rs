@@ -19,8 +19,8 @@ use crate::http::Request;
 /// Starts one node. Also returns a shell that connects to it, and a folder for backups.
 async fn start() -> (Cluster, Shell, String) {
     let cluster = Cluster::start(1).await;
-    let (shell, target) =
-        (Shell::new(cluster.folder()).at(&cluster, 0), cluster.folder().join("b"));
+    let shell = Shell::new(cluster.folder()).at(&cluster, 0);
+    let target = cluster.folder().join("b");
     (cluster, shell, target.display().to_string())
 }
 
@@ -123,7 +123,8 @@ async fn in_terminal(
     let mut running = spawned.expect("`script` of util-linux is installed");
     let (mut keyboard, mut screen) =
         running.stdin.take().zip(running.stdout.take()).expect("piped");
-    let (mut shown, mut answer) = (Vec::new(), Some(answer));
+    let mut shown = Vec::new();
+    let mut answer = Some(answer);
     while screen.read_buf(&mut shown).await.expect("it is read") > 0 {
         if let Some(answer) = answer.take_if(|_| String::from_utf8_lossy(&shown).contains("[y/N]"))
         {
@@ -177,8 +178,8 @@ async fn a_repeated_restore_does_not_switch_to_a_backup_of_the_damage() {
     shell.ends(0, "bucket set stock --exact true").await;
     fill(&cluster, "stock", 3, "quorum").await;
     let good = shell.json(&format!("backup create {target}")).await;
-    let (good, restore) =
-        (good["name"].as_str().expect("a name"), format!("backup restore {target} --yes"));
+    let good = good["name"].as_str().expect("a name");
+    let restore = format!("backup restore {target} --yes");
     assert_eq!(shell.ends(0, "bucket drop stock --yes").await.1, "");
     assert!(shell.ends(0, "bucket drop stokc --yes").await.1.contains("had no values"));
     let (_, why) = shell.ends(1, &format!("{restore} --only-missing")).await;
@@ -197,7 +198,8 @@ async fn a_repeated_restore_does_not_switch_to_a_backup_of_the_damage() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_small_default_n_is_not_restored_and_a_stuck_transition_fails_only_its_bucket() {
     let mut old = Cluster::with(2, "replication_factor = 1\n").await;
-    let (at_old, target) = (Shell::new(old.folder()).at(&old, 0), old.folder().join("b"));
+    let at_old = Shell::new(old.folder()).at(&old, 0);
+    let target = old.folder().join("b");
     let target = target.display();
     at_old.ends(0, "bucket set sessions --ttl 1h").await;
     at_old.ends(0, "bucket set pairs --n 2").await;
@@ -386,7 +388,8 @@ async fn simultaneous_shares_restore_each_key_once_with_all_properties() {
 /// has just begun or ended.
 async fn beside_another_share(node: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let (address, pending) = (listener.local_addr().expect("bound"), Arc::new(AtomicU64::new(3)));
+    let address = listener.local_addr().expect("bound");
+    let pending = Arc::new(AtomicU64::new(3));
     let relay = async move |method: Method, uri: Uri, headers: HeaderMap, body: Bytes| {
         let is_first = |fault: u64| pending.fetch_and(!fault, Ordering::Relaxed) & fault != 0;
         let sent: Value = serde_json::from_slice(&body).unwrap_or_default();

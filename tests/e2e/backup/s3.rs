@@ -49,12 +49,14 @@ async fn serve(root: &Path, port: &Port) -> Child {
 /// number of bytes that may still pass.
 async fn stalling(server: SocketAddr, bytes: usize) -> (SocketAddr, watch::Receiver<usize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let (address, (left, watched)) = (listener.local_addr().expect("bound"), watch::channel(bytes));
+    let address = listener.local_addr().expect("bound");
+    let (left, watched) = watch::channel(bytes);
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
             let (mut from_client, mut to_client) = client.into_split();
             let server = TcpStream::connect(server).await.expect("the server listens");
-            let ((mut from_server, mut to_server), left) = (server.into_split(), left.clone());
+            let (mut from_server, mut to_server) = server.into_split();
+            let left = left.clone();
             tokio::spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
             tokio::spawn(async move {
                 let mut piece = [0; 4_096];
@@ -74,8 +76,10 @@ async fn stalling(server: SocketAddr, bytes: usize) -> (SocketAddr, watch::Recei
 #[ignore = "needs rclone 1.65 or later"]
 async fn a_backup_that_is_killed_half_way_continues_and_is_restored() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (root, port) = (folder.path().join("s3"), Port::any());
-    let (_server, shell) = (serve(&root, &port).await, with_keys(folder.path(), &port));
+    let root = folder.path().join("s3");
+    let port = Port::any();
+    let _server = serve(&root, &port).await;
+    let shell = with_keys(folder.path(), &port);
     let source = Source::start().await;
     let at_source = shell.at(&source.cluster, 0);
 
@@ -134,9 +138,10 @@ async fn no_request_is_sent_without_credentials_or_with_a_wrong_address() {
 #[ignore = "needs rclone 1.65 or later"]
 async fn a_history_outlasts_an_outage_of_the_server() {
     let cluster = Cluster::start(1).await;
-    let (root, port) = (cluster.folder().join("s3"), Port::any());
-    let (mut server, shell) =
-        (serve(&root, &port).await, with_keys(cluster.folder(), &port).at(&cluster, 0));
+    let root = cluster.folder().join("s3");
+    let port = Port::any();
+    let mut server = serve(&root, &port).await;
+    let shell = with_keys(cluster.folder(), &port).at(&cluster, 0);
     shell.ends(0, "bucket set b --changes true").await;
     let follower = Follower::start(&shell, TARGET);
     follower.logs("b: moments from").await;

@@ -13,7 +13,8 @@ async fn save(nodes: usize, keys: &[(&str, &[Option<&str>])]) -> (Cluster, Shell
     }
     let shell = Shell::new(cluster.folder()).at(&cluster, 0);
     let [target, file] = ["backups", "lines"].map(|it| cluster.folder().join(it));
-    let (target, file) = (target.display(), file.display());
+    let target = target.display();
+    let file = file.display();
     shell.ends(0, &format!("backup create {target}")).await;
     shell.ends(0, &format!("export b {file}")).await;
     (cluster, shell, [format!("backup restore {target}"), format!("import b {file}")])

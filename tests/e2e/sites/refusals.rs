@@ -30,7 +30,8 @@ async fn wrong_names_and_addresses_are_refused() {
     ] {
         site.ask(0, unknown).await.expect_problem(404, "no-such-site");
     }
-    let (node, url) = (site.http(0), format!("http://{}", site.http(0)));
+    let node = site.http(0);
+    let url = format!("http://{}", site.http(0));
     for (address, status, part) in [
         (json!({"urls": []}), 400, "1 to 32"),
         (json!({"urls": [node]}), 400, "neither http"),

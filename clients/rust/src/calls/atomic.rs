@@ -48,7 +48,8 @@ impl<F: Format> Atomic<F> {
     pub fn put(self, key: impl Into<Key>, value: &F::Given) -> Self {
         let ttl = self.scope.options.ttl;
         self.add(Action::Put, key.into()).amend(|put| {
-            (put.content, put.ttl) = (Some(Content::new::<F>(F::encode(value)?)), ttl);
+            put.content = Some(Content::new::<F>(F::encode(value)?));
+            put.ttl = ttl;
             Ok(())
         })
     }
@@ -153,7 +154,8 @@ impl<F: Format> Atomic<F> {
     }
 
     async fn run(self) -> Result<Vec<Entry<Option<F::Value>>>, Error> {
-        let (planned, deadline) = (self.planned?, self.scope.options.deadline()?);
+        let planned = self.planned?;
+        let deadline = self.scope.options.deadline()?;
         if planned.is_empty() {
             return Ok(Vec::new());
         }
@@ -162,13 +164,15 @@ impl<F: Format> Atomic<F> {
         let mut request = request_of(&self.scope, &planned, turn.as_ref())?;
         let sent = self.scope.sender.send(&mut request, deadline).await;
         let results = results_of(&sent.map_err(|error| with_changed_keys(error, &planned))?);
-        let (maybe_applied, request_id) = (request.write_id.is_some(), request.write_id);
+        let maybe_applied = request.write_id.is_some();
+        let request_id = request.write_id;
         let unreadable = |message| {
             let request_id = request_id.clone();
             Error::Refused(Failure { message, maybe_applied, request_id, ..Failure::default() })
         };
         if results.len() != planned.len() {
-            let (got, sent) = (results.len(), planned.len());
+            let got = results.len();
+            let sent = planned.len();
             return Err(unreadable(format!(
                 "{got} results for {sent} operations: is there a proxy?"
             )));

@@ -257,7 +257,8 @@ impl<I: Iterator<Item = Result<Operation, Error>>> Chunks<I> {
 
     /// The operations of the next request; none after the last one.
     pub(super) fn next(&mut self) -> Result<Vec<Operation>, Error> {
-        let (mut chunk, mut keys) = (Vec::new(), HashSet::new());
+        let mut chunk = Vec::new();
+        let mut keys = HashSet::new();
         let mut size = HEAD.len() + TAIL.len();
         while let Some(next) = self.carried.take().map(Ok).or_else(|| self.operations.next()) {
             let next = next?;

@@ -108,7 +108,8 @@ impl<F: Format> Changes<F> {
         let answer = loop {
             let mut request = Outgoing::new(Method::GET, path.clone(), query.clone());
             if self.since.len() > LONGEST_IN_URL {
-                (request.method, request.body) = (Method::POST, self.since.clone().into());
+                request.method = Method::POST;
+                request.body = self.since.clone().into();
                 request.set("content-type", "text/plain")?;
             } else {
                 request.query += &format!("&since={since}");
@@ -178,7 +179,8 @@ impl<F: Format> Wait<F> {
         let time = if exists && etag.is_none() { Duration::ZERO } else { time };
         let begun = Instant::now();
         loop {
-            let (asked, wait) = (Instant::now(), time.saturating_sub(begun.elapsed()).min(POLL));
+            let asked = Instant::now();
+            let wait = time.saturating_sub(begun.elapsed()).min(POLL);
             let mut poll = request.clone();
             let deadline = begin_poll(&scope, &mut poll, wait)?;
             let answer = scope.send(&key, &mut poll, deadline).await?;

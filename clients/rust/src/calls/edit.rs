@@ -86,8 +86,8 @@ impl Edit {
 
     async fn run(self) -> Result<Counters, Error> {
         let Self { scope, key, json, change } = self;
-        let (change, deadline) =
-            (Change { ttl: scope.options.ttl, ..change? }, scope.options.deadline()?);
+        let change = Change { ttl: scope.options.ttl, ..change? };
+        let deadline = scope.options.deadline()?;
         let mut request = scope.writing(Method::POST, &key, &change)?;
         request.body = json?;
         request.set("content-type", JSON)?;

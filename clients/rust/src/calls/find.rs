@@ -165,7 +165,8 @@ impl<F: Format> FindOne<F> {
     }
 
     async fn run(self) -> Result<Option<Entry<F::Value>>, Error> {
-        let (mut asked, mut limit) = (self.0, 1);
+        let mut asked = self.0;
+        let mut limit = 1;
         loop {
             asked = asked.limit(limit);
             let page = asked.fetch().await?;

@@ -40,7 +40,8 @@ impl<'a, F: Format> GetMany<'a, F> {
 
     async fn run(self) -> Result<Vec<Entry<Option<F::Value>>>, Error> {
         let (done, mut errors) = run(&self.scope, Action::Get, self.keys).await?;
-        let (mut entries, mut raw) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut raw = Vec::new();
         for operation in done {
             let key = operation.key.clone();
             let entry = match entry_of(&self.scope, operation).await {
@@ -134,7 +135,8 @@ async fn run(scope: &Scope, action: Action, items: Items<'_>) -> Result<Done, Er
         Operation::new(action, &scope.bucket, key, content.as_ref(), ttl)
     });
     let mut chunks = Chunks::new(operations, scope.session.is_some());
-    let (mut done, mut errors) = (Vec::new(), BTreeMap::new());
+    let mut done = Vec::new();
+    let mut errors = BTreeMap::new();
     let mut given_up = None;
     loop {
         let chunk = chunks.next()?;

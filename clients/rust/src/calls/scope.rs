@@ -179,7 +179,8 @@ pub(super) fn stranger(request: &Outgoing, answer: &Answer) -> Error {
     let status = answer.status.as_u16();
     let message =
         format!("{status}, which is not from a node: is there a proxy, or another server?");
-    let (maybe_applied, request_id) = (true, request.write_id.clone());
+    let maybe_applied = true;
+    let request_id = request.write_id.clone();
     Error::Refused(Failure { message, maybe_applied, request_id, ..Failure::default() })
 }
 

@@ -34,7 +34,8 @@ impl<F: Format> Touch<F> {
 
     async fn run(self) -> Result<bool, Error> {
         let Self { scope, values, key, change } = self;
-        let (change, deadline) = (change?, scope.options.deadline()?);
+        let change = change?;
+        let deadline = scope.options.deadline()?;
         loop {
             match scope.touch(&key, &change, deadline).await {
                 Err(Error::Refused(refusal)) if refusal.code.as_deref() == Some(HAS_SIBLINGS) => {}

@@ -128,7 +128,8 @@ impl Pool {
     /// Keeps a connection for the next request, if it can take one.
     fn keep(&self, connection: Connection, to: &Address) {
         if connection.is_open() {
-            let (since, runtime) = (Instant::now(), Handle::current().id());
+            let since = Instant::now();
+            let runtime = Handle::current().id();
             let idle = &mut self.idle().connections;
             if idle.len() == MOST_CONNECTIONS {
                 idle.remove(0);

@@ -183,10 +183,9 @@ impl Nodes {
 
     /// Orders the nodes for one request, with paused nodes last.
     pub(crate) fn route(&self, now: Instant) -> Route<'_> {
-        let (paused, mut open): (Vec<_>, VecDeque<_>) = (
-            self.all.iter().filter(|node| node.health().is_paused(now)).collect(),
-            self.all.iter().filter(|node| !node.health().is_paused(now)).collect(),
-        );
+        let paused: Vec<_> = self.all.iter().filter(|node| node.health().is_paused(now)).collect();
+        let mut open: VecDeque<_> =
+            self.all.iter().filter(|node| !node.health().is_paused(now)).collect();
         let turn = self.turn.as_ref().map_or(0, |turn| turn.fetch_add(1, Ordering::Relaxed));
         open.rotate_left(turn % open.len().max(1));
         let mut last = paused;

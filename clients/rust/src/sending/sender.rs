@@ -66,7 +66,8 @@ pub(crate) struct Sender {
 impl Sender {
     pub(crate) fn new(nodes: Nodes, connector: Connector, headers: HeaderMap) -> Self {
         let connector = Arc::new(connector);
-        let (calls, waits) = (Pool::for_calls(connector.clone()), Pool::for_waits(connector));
+        let calls = Pool::for_calls(connector.clone());
+        let waits = Pool::for_waits(connector);
         Self {
             nodes,
             calls,
@@ -123,7 +124,8 @@ impl Sender {
         let ["", "v1", "kv" | "kv64", bucket, _] = parts[..] else { return false };
         let path = format!("/v1/buckets/{bucket}");
         let mut question = Outgoing::new(http::Method::GET, path, String::new());
-        (question.takes_timeout, question.goes_once) = (false, request.goes_once);
+        question.takes_timeout = false;
+        question.goes_once = request.goes_once;
         let answer = self.final_answer(&mut question, deadline, &mut |_, _| None).await;
         answer.and_then(|it| it.json::<serde_json::Value>()).is_ok_and(|it| it["exact"] == true)
     }

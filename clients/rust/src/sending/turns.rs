@@ -67,7 +67,8 @@ impl Line {
 
     /// Takes the turn. If the turn is held, fails with the time at which it expires.
     fn take(&self) -> Result<Turn<'_>, Instant> {
-        let (mut taken, now) = (self.taken(), Instant::now());
+        let mut taken = self.taken();
+        let now = Instant::now();
         match *taken {
             Some(since) if now < since + LONGEST => Err(since + LONGEST),
             _ => {
@@ -122,9 +123,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_updates_of_a_key_take_turns_and_leave_nothing_behind() {
-        let (turns, bucket) = (Turns::default(), Arc::from("b"));
+        let turns = Turns::default();
+        let bucket = Arc::from("b");
         let [one, again, other] = ["k", "k", "l"].map(|key| turns.enter(&bucket, &Key::from(key)));
-        let (began, soon) = (Instant::now(), Instant::now() + LONGEST / 2);
+        let began = Instant::now();
+        let soon = Instant::now() + LONGEST / 2;
         let turn = one.come(soon).await.expect("nobody else has it");
         assert!(other.come(soon).await.is_some() && again.come(soon).await.is_none());
         let late = again.come(began + 2 * LONGEST).await.expect("the first one takes long");

@@ -26,7 +26,8 @@ pub(super) struct QueuePlace<'a> {
 impl KeyQueues {
     /// Joins the queues of all given keys atomically, so that two batches can't deadlock.
     pub(super) fn enter(&self, names: Vec<KeyName>) -> QueuePlace<'_> {
-        let (mut all, moved) = (self.lock(), Arc::new(Notify::new()));
+        let mut all = self.lock();
+        let moved = Arc::new(Notify::new());
         for name in &names {
             all.entry(name.clone()).or_default().push_back(Arc::clone(&moved));
         }

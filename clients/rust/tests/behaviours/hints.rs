@@ -40,7 +40,8 @@ async fn each_client_logs_each_of_its_first_100_hints_once() {
     let log = tracing_subscriber::fmt().with_writer(file.try_clone().unwrap());
     let log = log.with_ansi(false).without_time().with_target(false);
     let _logging = tracing::subscriber::set_default(log.finish());
-    let (a, b) = (json!("a"), json!("b"));
+    let a = json!("a");
+    let b = json!("b");
     let finds = [("find", a.clone()), ("find", Value::Null), ("find_keys", a)];
     call(finds.into_iter().chain([("configure", b.clone()), ("configure", b)])).await;
     call((0..101).map(|number| ("find_page", json!("b".repeat(number + 1))))).await;

@@ -213,7 +213,8 @@ async fn tls_trusts_the_authorities_of_a_file_alone() {
 
 #[tokio::test]
 async fn a_call_goes_on_to_a_node_with_a_trusted_certificate() {
-    let ((untrusted, _), (trusted, authority)) = (tls_node().await, tls_node().await);
+    let (untrusted, _) = tls_node().await;
+    let (trusted, authority) = tls_node().await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("authority.pem");
     std::fs::write(&file, authority).unwrap();
@@ -231,7 +232,8 @@ async fn a_burst_of_edits_uses_about_as_many_senders_as_connections() {
     let seen = names.clone();
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let (seen, mut buffer) = (seen.clone(), [0; 4096]);
+            let seen = seen.clone();
+            let mut buffer = [0; 4096];
             tokio::spawn(async move {
                 while let Ok(length @ 1..) = stream.read(&mut buffer).await {
                     let request = String::from_utf8_lossy(&buffer[..length]).into_owned();

@@ -41,7 +41,8 @@ pub(crate) fn behaviours(folder: &str) -> Vec<(String, Value)> {
 /// Applies a step's `timeout` and `consistency` to a call.
 macro_rules! with_options {
     ($call:expr, $step:expr) => {{
-        let (mut call, options) = ($call, &$step["options"]);
+        let mut call = $call;
+        let options = &$step["options"];
         if let Some(timeout) = duration(&options["timeout"]) {
             call = call.timeout(timeout);
         }
@@ -92,7 +93,8 @@ macro_rules! replacing {
 /// The content type and the metadata of a step, for a call that writes a value.
 macro_rules! described {
     ($call:expr, $step:expr) => {{
-        let (mut call, options) = ($call, &$step["options"]);
+        let mut call = $call;
+        let options = &$step["options"];
         if let Some(content_type) = options["content_type"].as_str() {
             call = call.content_type(content_type);
         }
@@ -106,7 +108,8 @@ macro_rules! described {
 /// The conditions and the options of a step, for a query of an index.
 macro_rules! with_conditions {
     ($call:expr, $step:expr) => {{
-        let (mut call, step) = ($call, $step);
+        let mut call = $call;
+        let step = $step;
         for value in step["equal"].as_array().into_iter().flatten() {
             call = call.equal(Scalar(value));
         }
@@ -168,7 +171,8 @@ impl<F: Held> Player<F> {
         script: Arc<Script>,
         cluster: Option<Arc<Cluster>>,
     ) -> Self {
-        let (seen, position) = (Mutex::default(), Mutex::default());
+        let seen = Mutex::default();
+        let position = Mutex::default();
         Self { client, bucket, bucket_name: name.into(), script, cluster, seen, position }
     }
 
@@ -413,7 +417,8 @@ impl<F: Held> Player<F> {
 
     async fn keys(&self, step: &Value) -> Result<Vec<String>, Error> {
         let prefix = step["prefix"].as_str().unwrap_or_default();
-        let (mut keys, mut all) = (reading!(self.bucket.keys(prefix), step), Vec::new());
+        let mut keys = reading!(self.bucket.keys(prefix), step);
+        let mut all = Vec::new();
         while let Some(key) = keys.next().await? {
             all.push(key.to_string());
         }
@@ -421,7 +426,8 @@ impl<F: Held> Player<F> {
     }
 
     async fn find(&self, step: &Value) -> Result<Value, Error> {
-        let (index, mut all) = (text(&step["index"]), Vec::new());
+        let index = text(&step["index"]);
+        let mut all = Vec::new();
         if step["call"] == "find_page" {
             let cursor = step["cursor"].as_str().map(str::to_owned);
             let mut page = with_conditions!(self.bucket.find_page(&index).cursor(cursor), step);
@@ -478,7 +484,8 @@ impl<F: Held> Player<F> {
     fn atomic(&self, operations: &Value) -> Result<Atomic<F>, Error> {
         let mut batch = self.bucket.atomic();
         for operation in operations.as_array().expect("a list") {
-            let (key, value) = (|| text(&operation["key"]), || given::<F>(&operation["value"]));
+            let key = || text(&operation["key"]);
+            let value = || given::<F>(&operation["value"]);
             batch = match (text(&operation["call"]).as_str(), self.named(&operation["entry"])) {
                 ("put", _) => batch.put(key(), std::borrow::Borrow::borrow(&value()?)),
                 ("create", _) => batch.create(key(), std::borrow::Borrow::borrow(&value()?)),

@@ -111,7 +111,8 @@ fn all_behaviours_hold() {
                 (1..=nodes.len()).map(|node| format!("http://node:{node}")).collect();
             let servers = script.clone();
             let client = Client::builder(urls.join(",")).connect_with(move |_, port| {
-                let (node, script) = (usize::from(port), servers.clone());
+                let node = usize::from(port);
+                let script = servers.clone();
                 let is_up = nodes[node - 1];
                 async move {
                     if !is_up {
@@ -141,7 +142,8 @@ fn behaviours_hold_on_real_sockets() {
         false,
         |behaviour| async move {
             let script = Arc::new(Script::default());
-            let (mut urls, mut closed) = (Vec::new(), Vec::new());
+            let mut urls = Vec::new();
+            let mut closed = Vec::new();
             for (index, is_up) in nodes_of(&behaviour).into_iter().enumerate() {
                 if !is_up {
                     // Bound but not listening: nobody else can get the port, and connections are refused.

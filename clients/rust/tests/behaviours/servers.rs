@@ -122,7 +122,8 @@ async fn read(stream: &mut impl Stream, buffer: &mut Vec<u8>) -> io::Result<Opti
     let head = String::from_utf8(buffer.drain(..end_of_head).collect()).expect("text");
     let mut lines = head.lines();
     let mut words = lines.next().expect("a request line").split(' ');
-    let (method, target) = (words.next().expect("a method"), words.next().expect("a target"));
+    let method = words.next().expect("a method");
+    let target = words.next().expect("a target");
     let headers: BTreeMap<String, String> = lines
         .filter_map(|line| line.split_once(": "))
         .map(|(name, value)| (name.to_lowercase(), value.to_owned()))

@@ -27,7 +27,8 @@ impl HeldNode {
     /// Takes the next request, and checks its token.
     async fn request(&mut self, token: &str) -> DuplexStream {
         let opened = timeout(Duration::from_secs(100), self.0.recv()).await;
-        let (mut stream, mut head) = (opened.unwrap().unwrap(), String::new());
+        let mut stream = opened.unwrap().unwrap();
+        let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             head.push(stream.read_u8().await.unwrap().into());
         }

@@ -43,7 +43,8 @@ impl World {
 
     fn of(client: Builder, nodes: Nodes) -> Self {
         let asked = Arc::new(Mutex::new(Vec::new()));
-        let (seen, began) = (asked.clone(), Instant::now());
+        let seen = asked.clone();
+        let began = Instant::now();
         let client = client.connect_with(move |_, _| {
             let (near, far) = duplex(1 << 20);
             tokio::spawn(serve(far, nodes, seen.clone(), began));
@@ -91,7 +92,8 @@ async fn serve(
             stream.read_u8().await.ok()?;
             return None;
         };
-        let (kind, body) = ("application/problem+json", answer.to_string());
+        let kind = "application/problem+json";
+        let body = answer.to_string();
         let code = answer["code"].as_str().filter(|_| status >= 400);
         let code = code.map_or_else(String::new, |code| format!("starling-error: {code}\r\n"));
         let head = format!("HTTP/1.1 {status} X\r\ncontent-type: {kind}\r\n{code}etag: \"e1\"\r\n");

@@ -49,7 +49,8 @@ impl TenantAccount {
             let grown = |rate: u64| (*balance + seconds * rate as f64).min(rate as f64);
             *balance = limits.get(limit).map_or(f64::INFINITY, grown);
         }
-        (self.limits, self.refilled) = (limits, now);
+        self.limits = limits;
+        self.refilled = now;
     }
 
     pub(super) fn charge(&mut self, cost: RequestCost) {
@@ -108,8 +109,10 @@ mod tests {
 
     #[test]
     fn the_burst_is_one_second_of_the_rate_after_any_pause() {
-        let (limits, start) = (only(Limit::RequestsPerSecond, 100), Instant::now());
-        let (mut account, mut admitted) = (TenantAccount::new(start), 0);
+        let limits = only(Limit::RequestsPerSecond, 100);
+        let start = Instant::now();
+        let mut account = TenantAccount::new(start);
+        let mut admitted = 0;
         account.refill(limits, start);
         for ms in 60_000..70_000 {
             account.refill(limits, start + Duration::from_millis(ms));
@@ -123,7 +126,8 @@ mod tests {
 
     #[test]
     fn a_value_above_the_rate_passes_and_a_higher_limit_shortens_its_debt() {
-        let (limit, now) = (Limit::BytesPerSecond, Instant::now());
+        let limit = Limit::BytesPerSecond;
+        let now = Instant::now();
         let mut account = TenantAccount::new(now);
         account.refill(only(limit, 10), now);
         assert_eq!(account.debt(), None);

@@ -31,7 +31,8 @@ mod tests {
 
     #[test]
     fn refusals_of_one_moment_are_spread_within_the_bounds() {
-        let (mut hold_back, now) = (HoldBack::default(), Instant::now());
+        let mut hold_back = HoldBack::default();
+        let now = Instant::now();
         let delays = Vec::from_iter((0..1_000).map(|_| hold_back.next_release(now) - now));
         assert_eq!(delays[0], SHORTEST);
         assert!(delays.iter().all(|delay| (SHORTEST..=LONGEST).contains(delay)));

@@ -175,7 +175,8 @@ impl Limiter {
         if tenants.is_empty() {
             return Ok(());
         }
-        let (mut metered, mut accounts) = (call.metered.lock(), self.accounts.lock());
+        let mut metered = call.metered.lock();
+        let mut accounts = self.accounts.lock();
         let is_new = |metered: &Metered, tenant: &Tenant| {
             metered.places.iter().all(|it| it.tenant != *tenant)
         };

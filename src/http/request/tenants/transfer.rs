@@ -32,7 +32,8 @@ impl TransferMeter {
 
     /// Charges bytes that were received.
     pub(crate) fn charge(&self, bytes: usize) {
-        let (mut accounts, now) = (self.accounts.lock(), Instant::now());
+        let mut accounts = self.accounts.lock();
+        let now = Instant::now();
         for tenant in &self.tenants {
             if let Some(account) = accounts.0.get_mut(tenant) {
                 account.refill(account.limits, now);
@@ -44,7 +45,8 @@ impl TransferMeter {
     /// Returns the time at which to call this again. A time in the past means that the transfer must be aborted.
     pub(crate) fn look_at(&self) -> Instant {
         next_look(self.until, || {
-            let (accounts, now) = (self.accounts.lock(), Instant::now());
+            let accounts = self.accounts.lock();
+            let now = Instant::now();
             let mut own = self.tenants.iter().filter_map(|tenant| accounts.0.get(tenant));
             own.any(|account| account.is_crowded(now))
         })

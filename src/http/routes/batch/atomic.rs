@@ -33,7 +33,8 @@ pub(super) async fn run(
     mut results: Results<'_>,
 ) -> Result<Answer, Failure> {
     let Some(first) = operations.first() else { return results.into_answer() };
-    let (mut prepared, mut begun) = (Vec::new(), Vec::new());
+    let mut prepared = Vec::new();
+    let mut begun = Vec::new();
     let mut terms = requested.atomic_terms();
     for (index, operation) in operations.iter().enumerate() {
         authorize(requested, first, operation).map_err(with_place(index))?;

@@ -84,7 +84,8 @@ pub async fn run(
 /// Rejects a batch after which a document could have forgotten some of the batch's idempotency keys. A retry would apply
 /// those writes twice. A document keeps a limited number of receipts, and only the latest one of each sender.
 fn check_receipts(app: &App, operations: &[Operation<'_>]) -> Result<(), Failure> {
-    let (mut counts, mut senders) = (HashMap::<_, usize>::new(), HashSet::new());
+    let mut counts = HashMap::<_, usize>::new();
+    let mut senders = HashSet::new();
     for operation in operations.iter().filter(|it| it.said.idempotency_key.is_some()) {
         let name = (&*operation.said.bucket, &operation.key);
         let count = counts.entry(name).or_default();

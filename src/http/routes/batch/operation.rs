@@ -234,7 +234,8 @@ impl<'a> Requested<'a> {
         let Some(first) = operations.first().filter(|_| self.call.may_be_limited) else {
             return Ok(());
         };
-        let (limiter, bucket) = (&self.app.limiter, path(first)?.bucket);
+        let limiter = &self.app.limiter;
+        let bucket = path(first)?.bucket;
         let bytes = operations.iter().map(|operation| operation.value.len() as u64).sum();
         let cost = RequestCost { requests: operations.len() as u64, bytes };
         // The token has paid for the body. If that debt refused operations, it would pay for them again in a retry.

@@ -97,7 +97,8 @@ pub async fn read_within_memory<'a>(
     }
     // The operations must not take their memory while they wait for it.
     drop(parsed);
-    let (has_share, until) = (body.len() > SMALL_BYTES, Instant::now() + PATIENCE);
+    let has_share = body.len() > SMALL_BYTES;
+    let until = Instant::now() + PATIENCE;
     let share = match has_share {
         true => room.take_second(bytes, until).await,
         false => room.take(bytes, until).await,
@@ -159,8 +160,10 @@ fn whole(body: &[u8]) -> Result<Batch<'_>, Failure> {
 }
 
 fn lines(body: &[u8]) -> Result<Vec<(usize, BatchOperation<'_>)>, Failure> {
-    let (mut operations, mut names) = (Vec::new(), 0);
-    let (ends, mut start) = (memchr::memchr_iter(b'\n', body).chain([body.len()]), 0);
+    let mut operations = Vec::new();
+    let mut names = 0;
+    let ends = memchr::memchr_iter(b'\n', body).chain([body.len()]);
+    let mut start = 0;
     let lines = ends.map(|end| &body[std::mem::replace(&mut start, end + 1)..end]).zip(1..);
     for (line, number) in lines.filter(|(line, _)| !line.trim_ascii().is_empty()) {
         if operations.len() == MOST_OPERATIONS {
@@ -234,7 +237,8 @@ mod tests {
     use starling_node::memory::Memory;
 
     fn read_all(body: &str, form: Form) -> Result<Vec<(Bytes, Bytes)>, Failure> {
-        let (body, memory) = (Bytes::copy_from_slice(body.as_bytes()), Memory::new(8 << 20));
+        let body = Bytes::copy_from_slice(body.as_bytes());
+        let memory = Memory::new(8 << 20);
         let (operations, _) = read(&body, form, &memory.clients)?;
         Ok(operations.into_iter().map(|operation| (operation.key, operation.value)).collect())
     }

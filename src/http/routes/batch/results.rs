@@ -207,7 +207,8 @@ impl<'a> Results<'a> {
         let mut json = LateJson::default();
         let head = BatchResults { failed: self.failed, results: Vec::new() };
         json.put_with_list(&head, once(self.json), LateJson::append);
-        let (bytes, mut answer) = (json.len(), Answer::new(json.into_payload()));
+        let bytes = json.len();
+        let mut answer = Answer::new(json.into_payload());
         answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         if let Some(trouble) = self.trouble {
             answer.extensions_mut().insert(trouble);
@@ -228,9 +229,10 @@ fn put_found(
     versions: &[Version],
     got: &GetAnswer,
 ) {
-    let (key, context) = (KeyName::of(&operation.key), Cow::Borrowed(&*got.context));
-    let (session, staleness) =
-        (got.freshness.session.as_deref().map(Cow::from), got.freshness.staleness_ms);
+    let key = KeyName::of(&operation.key);
+    let context = Cow::Borrowed(&*got.context);
+    let session = got.freshness.session.as_deref().map(Cow::from);
+    let staleness = got.freshness.staleness_ms;
     if let [version] = versions
         && let Some(value) = version.value()
     {

@@ -48,7 +48,8 @@ pub(crate) async fn follow(
     call.timeout = follow.timeout;
     follow.limit = app.limiter.page_keys(call, &follow.bucket, follow.limit);
     app.authorize_keys(call, &follow.prefix)?;
-    let (meter, with_values) = (PageMeter::new(app, call, &follow.bucket), follow.with_values);
+    let meter = PageMeter::new(app, call, &follow.bucket);
+    let with_values = follow.with_values;
     let mut follower = app.service.follow(follow)?;
     let mut answer = if is_stream {
         let watcher = app.begin_to_wait(call, body)?;

@@ -24,7 +24,9 @@ pub(super) fn parse(
 ) -> Result<(Follow, Duration), Failure> {
     let bucket = target::bucket(call.rest())?;
     let head = call.head;
-    let (mut of_list, mut since, mut wait) = (Options::default(), None, None);
+    let mut of_list = Options::default();
+    let mut since = None;
+    let mut wait = None;
     let mut own = |name: &str, is_header: bool, text| {
         let named = |names: [&'static str; 2]| names[usize::from(is_header)];
         match name {
@@ -50,8 +52,9 @@ pub(super) fn parse(
         Some("beginning") => Since::Beginning,
         Some(position) => Since::Position(position.to_owned()),
     };
-    let (bucket, prefix, request_id) =
-        (selection.bucket, selection.prefix, call.request_id.clone());
+    let bucket = selection.bucket;
+    let prefix = selection.prefix;
+    let request_id = call.request_id.clone();
     let follow = Follow { bucket, prefix, since, limit, with_values, timeout, request_id };
     Ok((follow, parameters::parse_wait(wait.as_ref())?))
 }

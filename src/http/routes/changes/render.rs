@@ -49,7 +49,8 @@ fn put_page(json: &mut LateJson, page: &ChangesPage, with_values: bool) {
             }
         }
     }
-    let (&ChangesPage { reset, caught_up, revision, .. }, next) = (page, page.next.clone());
+    let &ChangesPage { reset, caught_up, revision, .. } = page;
+    let next = page.next.clone();
     let rest = serde_json::to_string(&ChangesView {
         changes: Vec::new(),
         next,

@@ -107,7 +107,8 @@ pub(crate) async fn of_change(
     old_ttl: Option<Ttl>,
 ) -> Option<String> {
     let deadline = Instant::now() + PATIENCE;
-    let (request_id, freshness) = (call.request_id.clone(), Freshness::default());
+    let request_id = call.request_id.clone();
+    let freshness = Freshness::default();
     let terms = RequestOptions { level: None, sloppy: None, deadline, request_id, freshness };
     let probes = Probes::new(&*app.service, bucket, Bytes::new(), terms);
     let mut hints = Vec::new();
@@ -165,7 +166,8 @@ impl<'a> Probes<'a> {
         prefix: Bytes,
         terms: RequestOptions,
     ) -> Self {
-        let (bucket, order) = (bucket.clone(), Order::Ascending);
+        let bucket = bucket.clone();
+        let order = Order::Ascending;
         let selection = Selection { bucket, prefix, start: Bytes::new(), end: None, order };
         let list = List {
             selection,
@@ -198,7 +200,8 @@ impl<'a> Probes<'a> {
 
     /// Explains an index without terms. `None` if the bucket has no values.
     async fn why_empty(&self, index: &IndexView) -> Option<WhyEmpty> {
-        let (field, prefix) = (index.fields.first()?, &index.prefix);
+        let field = index.fields.first()?;
+        let prefix = &index.prefix;
         let sample = self.sample(prefix).await?;
         if !sample.is_empty() {
             let mistake = sample.mistake_in(field);

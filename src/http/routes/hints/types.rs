@@ -115,7 +115,8 @@ impl<'a> Conditions<'a> {
         for (field, json) in self.equal.iter().enumerate() {
             let choices = [vec![(*json).to_owned()], in_other_types(json)].concat();
             let with = |variant: &Variant, choice: &String| {
-                let (mut variant, types) = (variant.clone(), [*json, choice].map(JsonType::of));
+                let mut variant = variant.clone();
+                let types = [*json, choice].map(JsonType::of);
                 variant.equal.push(choice.clone());
                 variant
                     .changes

@@ -77,7 +77,8 @@ fn suggest_put(failure: Failure) -> Failure {
 pub(crate) fn make_edit(write: &mut Write, source: Bytes) -> Result<(), Failure> {
     let refused = |error: DocumentError| Failure::from(OperationError::from(error));
     if let Content::Value(value) = &mut write.mutation.content {
-        (value.content_type, value.body) = (None, source);
+        value.content_type = None;
+        value.body = source;
         let is_check = DocumentEdit::of_value(value).map_err(refused)?.is_check();
         if is_check && !matches!(write.lifespan, Lifespan::OfBucket | Lifespan::Kept) {
             let detail = "an edit that has only conditions writes nothing, so it takes no ttl; leave the ttl out, or also set a field";

@@ -144,8 +144,8 @@ async fn wait_for_change(
     }
     let mut watch = app.service.watch_key(get.path.clone())?;
     let watcher = app.begin_to_wait(call, body)?;
-    let (patience, timeout) =
-        (watcher.until(call.started + wait), get.terms.deadline - call.started);
+    let patience = watcher.until(call.started + wait);
+    let timeout = get.terms.deadline - call.started;
     let reader = Reader::of(app, call, &get.path.bucket);
     loop {
         let is_last = patience.is_over();

@@ -80,7 +80,8 @@ pub(crate) async fn delete(app: &App, call: &mut Call<'_>) -> Result<Answer, Fai
     let path = call.key_path()?;
     let tombstone = |asked: &RawParameters<'_>| asked.refuse_ttl().map(|()| Content::Tombstone);
     let mut write = prepare(app, call, path, tombstone)?;
-    let (head, content) = (call.head, &write.mutation.content);
+    let head = call.head;
+    let content = &write.mutation.content;
     write.intent = intent(&head.headers, &head.method, content, write.lifespan)?;
     apply_unmodified_since(app, &head.headers, &mut write).await?;
     Ok(done(usage::write(app, call, write).await?))
@@ -101,7 +102,8 @@ pub(super) fn prepare(
     let terms = super::terms(app, call, &asked, Kind::Write, (&path.bucket, Some(&path.key)))?;
     let conditions = preconditions::of_write(&head.headers)?;
     let seen = seen(app, asked.context(), &path)?;
-    let (content, lifespan) = (content(&asked)?, asked.lifespan()?);
+    let content = content(&asked)?;
+    let lifespan = asked.lifespan()?;
     app.limiter.check_type(call, &path.bucket, &content)?;
     let mutation = Mutation { path, content, seen, conditions };
     let sender = sender("Starling-Sender", asked.sender())?;

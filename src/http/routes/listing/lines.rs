@@ -161,9 +161,12 @@ impl Lines {
     }
 
     fn read(&self) -> BoxFuture<'static, Result<ListAnswer, Failure>> {
-        let (service, admission) = (Arc::clone(&self.service), Arc::clone(&self.admission));
-        let (mut listing, meter) = (self.listing.clone(), Arc::clone(&self.meter));
-        let (timeout, session) = (self.timeout, self.session.clone());
+        let service = Arc::clone(&self.service);
+        let admission = Arc::clone(&self.admission);
+        let mut listing = self.listing.clone();
+        let meter = Arc::clone(&self.meter);
+        let timeout = self.timeout;
+        let session = self.session.clone();
         Box::pin(self.scope.clone().run(async move {
             meter.wait().await?;
             let open = |token: String| {

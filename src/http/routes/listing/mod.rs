@@ -71,7 +71,8 @@ pub(super) async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failu
     let head = call.head;
     let mut options = KeyOptions::default();
     let mut own = |name: &str, is_header, text| options.take(name, is_header, text);
-    let (query, kind) = (head.uri.query(), Kind::List);
+    let query = head.uri.query();
+    let kind = Kind::List;
     let level = parameters::RawParameters::collect_beside(query, &head.headers, kind, &mut own)?;
     let (ListOptions { selection, limit, with_values, is_count, cursor }, flags) =
         options.parse(bucket)?;
@@ -98,11 +99,13 @@ pub(super) async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failu
 /// errors of reads.
 pub(super) async fn find(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let (bucket, index) = call.rest().split_once('/').unwrap_or_default();
-    let (bucket, index) = (target::bucket(bucket)?, target::index(index)?);
+    let bucket = target::bucket(bucket)?;
+    let index = target::index(index)?;
     let head = call.head;
     let mut options = QueryOptions::default();
     let mut own = |name: &str, is_header, text| options.take(name, is_header, text);
-    let (query, kind) = (head.uri.query(), Kind::List);
+    let query = head.uri.query();
+    let kind = Kind::List;
     let timeout = parameters::RawParameters::collect_beside(query, &head.headers, kind, &mut own)?;
     let (ListOptions { mut selection, limit, with_values, is_count, cursor }, query, parts) =
         options.parse(bucket, index)?;

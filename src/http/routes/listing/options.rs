@@ -201,7 +201,8 @@ impl<'a> QueryOptions<'a> {
     ) -> Result<(ListOptions, IndexQuery, QueryParts), Failure> {
         let [prefix, start, end, ..] = &mut self.others.0;
         let bytes = |given: &mut Option<Given<'_>>| given.take().as_ref().map(decode).transpose();
-        let (equal, prefix) = (bytes(&mut self.equal)?, bytes(prefix)?);
+        let equal = bytes(&mut self.equal)?;
+        let prefix = bytes(prefix)?;
         let parts = QueryParts { equal, start: bytes(start)?, end: bytes(end)?, prefix };
         let query = IndexQuery::new(index, &parts)
             .map_err(|why| Failure::new(Code::InvalidParameter, why))?;

@@ -12,7 +12,8 @@ fn read_all(table: &[u8], keys: &[&str]) -> Result<Vec<(u64, String, String)>, S
         let row = |found: anyhow::Result<crate::reading::FoundEntry>| {
             let found = found?;
             let Place::Line(line) = found.place else { panic!("{}", found.place) };
-            let (key, json) = (found.entry.key.clone(), found.entry.json.clone());
+            let key = found.entry.key.clone();
+            let json = found.entry.json.clone();
             Ok((line, key.expect("a key"), json.expect("an object")))
         };
         table.entries()?.map(row).collect::<anyhow::Result<_>>()

@@ -40,7 +40,8 @@ enum FormatPart {
 
 impl NumberFormat {
     pub(super) fn parse(code: &str) -> Self {
-        let (mut sections, mut section) = (Vec::new(), Section::default());
+        let mut sections = Vec::new();
+        let mut section = Section::default();
         let code = code.replace("General", "#").replace("GENERAL", "#");
         let mut chars = code.chars();
         while let Some(next) = chars.next() {
@@ -140,7 +141,8 @@ impl Section {
     /// Fills in the digits from the right. The first placeholder takes all that remain.
     fn render(&self, digits: &str) -> String {
         let first = self.parts.iter().position(|part| !matches!(part, FormatPart::Literal(_)));
-        let (mut digits, mut reversed) = (digits.chars().rev(), Vec::new());
+        let mut digits = digits.chars().rev();
+        let mut reversed = Vec::new();
         for (at, part) in self.parts.iter().enumerate().rev() {
             match part {
                 FormatPart::Zero => reversed.push(digits.next().unwrap_or('0')),

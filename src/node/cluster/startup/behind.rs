@@ -57,7 +57,8 @@ impl Restoration {
         epochs: &Arc<Epochs>,
         register: &Arc<Register>,
     ) -> Self {
-        let (greetings, epochs) = (Arc::clone(greetings), Arc::clone(epochs));
+        let greetings = Arc::clone(greetings);
+        let epochs = Arc::clone(epochs);
         Self { parts: parts.clone(), greetings, epochs, register: Arc::clone(register) }
     }
 
@@ -67,7 +68,8 @@ impl Restoration {
     /// # Errors
     /// [`StartError`].
     pub(crate) async fn prepare(self: &Arc<Self>) -> Result<(), StartError> {
-        let (runtime, past) = (&self.parts.runtime, &self.greetings.past);
+        let runtime = &self.parts.runtime;
+        let past = &self.greetings.past;
         while !runtime.phase.borrow().is_over() {
             if are_too_many_behind(&self.greetings) {
                 runtime.set_start_reason(TOO_MANY_BEHIND);
@@ -164,7 +166,8 @@ impl Restoration {
     /// nothing if the decision depends on a replica that has not responded.
     async fn sort(&self, purges: &ReportedPurges<'_>) -> Result<bool, StartError> {
         let CoreParts { runtime, disk, replica, .. } = &self.parts;
-        let (layout, vnodes) = (purges.layout, &replica.vnodes);
+        let layout = purges.layout;
+        let vnodes = &replica.vnodes;
         let held: BTreeSet<VnodeId> =
             layout.own_vnodes().into_iter().chain(layout.next_vnodes()).collect();
         let hints = hinted_vnodes(&*disk.store).await.map_err(RolesError::from)?;
@@ -268,7 +271,8 @@ fn why_it_waits(layout: &Layout, silent: &[&str]) -> String {
 
 /// The targets and vnodes for which hints are kept.
 async fn hinted_vnodes(store: &dyn Store) -> Result<Vec<(Option<NodeId>, VnodeId)>, ReadError> {
-    let (mut found, mut cursor) = (Vec::new(), store.cursor(Space::Hints, KeyRange::all()));
+    let mut found = Vec::new();
+    let mut cursor = store.cursor(Space::Hints, KeyRange::all());
     while let Some((key, _)) = cursor.next_entry().await? {
         let Ok((target, vnode, _)) = parse_hint_key(&key) else { continue };
         let end = hints_for_vnode(target.as_ref(), vnode).end;

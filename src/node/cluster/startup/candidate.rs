@@ -63,7 +63,8 @@ impl FirstState {
         applies: bool,
     ) -> Result<ClusterState, StartError> {
         self.is_candidate.store(true, Ordering::Relaxed);
-        let (mut known, mut responders): (Option<StampedState>, _) = (None, Vec::new());
+        let mut known: Option<StampedState> = None;
+        let mut responders = Vec::new();
         let mut why = TO_BE_APPLIED.to_string();
         let mut is_parked = false;
         loop {
@@ -81,7 +82,8 @@ impl FirstState {
             let newest = states.into_iter().chain(offered);
             let newest = newest.filter(|it| cluster.is_none_or(|id| id == it.state.cluster));
             if let Some(newest) = newest.max_by_key(|it| (it.stamp.recovery, it.stamp.epoch)) {
-                let (identity, state) = (&self.runtime.opened.identity, &newest.state);
+                let identity = &self.runtime.opened.identity;
+                let state = &newest.state;
                 if state.lists(&identity.node, identity.incarnation) {
                     if is_parked {
                         return Err(StartError::AppliedWhileParked);
@@ -228,7 +230,8 @@ impl FirstState {
             Some(_) => Change { replace: [(me.id.clone(), me)].into(), ..Change::default() },
             None => Change { join: vec![me], ..Change::default() },
         };
-        let (mut refused, mut unheard) = (None, "nobody answers".to_string());
+        let mut refused = None;
+        let mut unheard = "nobody answers".to_string();
         for address in addresses {
             let apply = Request::Apply(Box::new(change.clone()));
             let outgoing = Outgoing::control(apply, Instant::now() + APPLY_TIMEOUT);

@@ -70,7 +70,8 @@ impl FirstState {
     }
 
     fn newcomer(&self) -> Newcomer {
-        let (settings, opened) = (&self.runtime.settings, &self.runtime.opened);
+        let settings = &self.runtime.settings;
+        let opened = &self.runtime.opened;
         let stored = opened.state.as_ref().map(|state| state.cluster);
         Newcomer {
             founder: Founder {

@@ -42,7 +42,8 @@ pub(crate) fn settled_by_the_cluster(settings: &Settings, state: &ClusterState) 
              setting, or change the weight with `starling cluster apply --weight`"
         );
     }
-    let (given, present) = (settings.replication_factor, state.replication_factor);
+    let given = settings.replication_factor;
+    let present = state.replication_factor;
     if given != ReplicationFactor::default() && given != present {
         tracing::warn!(
             setting = given.get(),

@@ -24,7 +24,9 @@ pub(super) struct FirstMatches<T> {
 
 impl<T> FirstMatches<T> {
     pub(super) fn new(range: &IndexRange, most_positions: usize, most_bytes: usize) -> Self {
-        let (covered, order, found) = (range.positions.clone(), range.order, BTreeMap::new());
+        let covered = range.positions.clone();
+        let order = range.order;
+        let found = BTreeMap::new();
         Self { covered, order, last: None, found, bytes: 0, most_positions, most_bytes }
     }
 

@@ -144,8 +144,8 @@ impl Finding<'_> {
         matches: &mut Matches,
         keys: BTreeSet<&Key>,
     ) -> Result<(), OperationError> {
-        let (bucket, terms) =
-            (&self.list.selection.bucket, self.list.terms.of_calls(self.layout.stamp));
+        let bucket = &self.list.selection.bucket;
+        let terms = self.list.terms.of_calls(self.layout.stamp);
         let unread = keys.into_iter().filter(|key| !matches.read.contains(key));
         let paths: Vec<(KeyPath, Places)> = unread
             .map(|key| (KeyPath { bucket: bucket.clone(), key: key.clone() }, Places::default()))
@@ -167,7 +167,8 @@ impl Finding<'_> {
             else {
                 continue;
             };
-            let (listed, mut is_held) = (Arc::<ListedKey>::from(listed), false);
+            let listed = Arc::<ListedKey>::from(listed);
+            let mut is_held = false;
             for position in positions_shown(&listed.shown, &listed.key, &self.index.definition) {
                 is_held |= matches
                     .found
@@ -185,7 +186,8 @@ impl Finding<'_> {
     /// Builds the page. A key is sorted by the value that was read, not by the index row that named it.
     fn page(&self, matches: Matches) -> FoundPage {
         let (found, mut last) = matches.found.into_sorted();
-        let (mut keys, mut bytes) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut bytes = 0;
         for (place, (_, listed)) in found.iter().enumerate() {
             let Some(listed) = listed else { break };
             if bytes >= VALUE_BYTES {

@@ -101,8 +101,9 @@ impl Finding<'_> {
     async fn read_rows(&self) -> Result<RowPage, FindError> {
         let up = self.layout.peers.iter().filter(|peer| self.layout.is_up(peer));
         let mut calls: FuturesUnordered<_> = up.map(|peer| self.ask_for_rows(peer)).collect();
-        let (mut responses, mut pages, mut open) =
-            (Responses::default(), Vec::new(), self.quorums());
+        let mut responses = Responses::default();
+        let mut pages = Vec::new();
+        let mut open = self.quorums();
         let is_open = |responses: &Responses, quorum: &SetQuorum, with_building| {
             responses.count(quorum, with_building) < quorum.1.required
         };
@@ -144,7 +145,8 @@ impl Finding<'_> {
     }
 
     async fn ask_for_rows(&self, peer: &Arc<Peer>) -> (NodeId, Result<IndexAnswer, PeerFailure>) {
-        let (bucket, terms) = (self.list.selection.bucket.clone(), &self.list.terms);
+        let bucket = self.list.selection.bucket.clone();
+        let terms = &self.list.terms;
         let most = (MAX_ROWS / self.layout.peers.len()).max(LEAST_ROWS_OF_A_NODE);
         let limit = self.list.limit.min(most) as u32;
         let request = Request::Index(Box::new(IndexAsk::Rows(bucket, self.range.clone(), limit)));

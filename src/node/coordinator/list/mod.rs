@@ -147,7 +147,8 @@ impl Coordinator {
 
     fn begin_page<'a>(self: &'a Arc<Self>, list: &'a List) -> Result<Paging<'a>, ListError> {
         let layout = self.layout.coordinating()?;
-        let (state, selection) = (&layout.state, &list.selection);
+        let state = &layout.state;
+        let selection = &list.selection;
         let separator = state.features.separator(&selection.bucket).cloned();
         // A key group is stored in one partition, in key order.
         let of_group = partition_of_group(state, &selection.bucket, &selection.prefix);
@@ -162,7 +163,8 @@ impl Coordinator {
         let mut at = Some(Position { partition: partitions.start, bound: None });
         let cursor_key = self.layout.cursor_key_of(&layout, &selection.bucket);
         if let Some(cursor) = &list.cursor {
-            let (key, now_ms) = (&cursor_key, self.runtime.agreed_ms());
+            let key = &cursor_key;
+            let now_ms = self.runtime.agreed_ms();
             let Cursor { partition, bound, .. } = Cursor::open(
                 cursor,
                 (selection, separator.as_ref()),
@@ -201,7 +203,8 @@ impl Coordinator {
 
     fn end_page(&self, paging: Paging<'_>) -> Result<ListAnswer, OperationError> {
         let layout = self.layout.coordinating()?;
-        let (key, state) = (&paging.cursor_key, &layout.state);
+        let key = &paging.cursor_key;
+        let state = &layout.state;
         let made_ms = self.runtime.agreed_ms();
         let seal = |Position { partition, bound }| {
             let partition = PartitionId::new(partition);
@@ -251,11 +254,13 @@ impl Coordinator {
         };
         let groups = self.read_quorums(&set, level);
         let plan = self.plan_read(Cow::Owned(set), groups, repair, Places::default())?;
-        let (terms, mut share) = (list.terms.of_calls(layout.stamp), Growing::default());
+        let terms = list.terms.of_calls(layout.stamp);
+        let mut share = Growing::default();
         let found = self.read_one::<ReadRecord>(&terms, &path, plan, &mut share).await?;
         let record = (&found.finished.merged.record, found.time_ms);
         let listed = self.listed(layout, list, &path, record, BodyLengths::default()).await;
-        let (bytes, share) = (held_bytes(record.0), share.take_share().filter(|_| keeps_record));
+        let bytes = held_bytes(record.0);
+        let share = share.take_share().filter(|_| keeps_record);
         Ok(ReadKey { key: path.key.clone(), listed, bytes, share })
     }
 
@@ -283,7 +288,9 @@ impl Coordinator {
         }
         let cover = view.cover(self.runtime.instruments.token_room());
         let context = ContextToken::seal(&cover, path, self.layout.token_key_of(layout));
-        let (set, expires_ms, mut shown) = (view.set(), view.expires_ms, view.shown);
+        let set = view.set();
+        let expires_ms = view.expires_ms;
+        let mut shown = view.shown;
         if !list.with_values {
             lengths.merge(&shown.drop_bodies());
         }
@@ -395,7 +402,8 @@ impl Paging<'_> {
         begun_ms: u64,
         MergedPage { keys, rest }: MergedPage,
     ) -> Result<bool, OperationError> {
-        let (coordinator, list) = (self.coordinator, self.list);
+        let coordinator = self.coordinator;
+        let list = self.list;
         let Some(Position { partition, .. }) = self.at else { return Ok(false) };
         let mut left = keys.len();
         let read = |key| -> BoxFuture<'_, Result<ReadKey, OperationError>> {
@@ -406,7 +414,9 @@ impl Paging<'_> {
             let read = read?;
             let bound = Some(list.selection.order.behind(read.key.as_bytes()));
             self.at = Some(Position { partition, bound });
-            (self.has_moved, self.looked_at, left) = (true, self.looked_at + 1, left - 1);
+            self.has_moved = true;
+            self.looked_at += 1;
+            left -= 1;
             self.add(read);
             if left > 0 && self.is_full() {
                 return Ok(false);

@@ -38,7 +38,8 @@ impl Paging<'_> {
         let Some(last) = last_common_checkpoint(&pages) else { return position };
         let bound = Some(job.order.behind(last.as_bytes()));
         let position = Position { bound, ..position };
-        (self.at, self.has_moved) = (Some(position.clone()), true);
+        self.at = Some(position.clone());
+        self.has_moved = true;
         position
     }
 }

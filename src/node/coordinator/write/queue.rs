@@ -212,7 +212,8 @@ mod tests {
         let mut first = enter(&queues, 1).expect("it leads");
         assert!(is_woken(&mut first));
         first.close();
-        let (mut odd, mut even) = (enter(&queues, 3).unwrap(), enter(&queues, 4).unwrap());
+        let mut odd = enter(&queues, 3).unwrap();
+        let mut even = enter(&queues, 4).unwrap();
         assert!(enter(&queues, 5).is_none() && enter(&queues, 6).is_none());
         assert!(!is_woken(&mut odd));
         drop(first);

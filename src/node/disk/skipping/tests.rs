@@ -112,7 +112,8 @@ impl Tested {
             let page: BoxFuture<'static, _> = Box::pin(std::future::ready(page.expect("at once")));
             page
         };
-        let (steps, range) = (ListSteps::SHORT, range.clone());
+        let steps = ListSteps::SHORT;
+        let range = range.clone();
         let skipping = Skipping { range, order, steps, now_ms: NOW_MS };
         self.runs.skip(read, skipping).now_or_never().expect("at once")
     }
@@ -165,7 +166,8 @@ impl Tested {
         if order == Order::Descending {
             entries.reverse();
         }
-        let (mut all, mut sum) = (Vec::new(), 0_u64);
+        let mut all = Vec::new();
+        let mut sum = 0_u64;
         for (key, stored) in entries {
             let record = Record::from_stored_bytes(stored).expect("sound");
             if record.is_husk() {
@@ -256,7 +258,8 @@ fn deleted_records_are_read_once_however_often_they_are_skipped() {
             let page: BoxFuture<'static, _> = Box::pin(std::future::ready(page));
             page
         };
-        let (steps, range) = (ListSteps { run_records: 10, ..ListSteps::SHORT }, range.clone());
+        let steps = ListSteps { run_records: 10, ..ListSteps::SHORT };
+        let range = range.clone();
         let skipping = Skipping { range, order, steps, now_ms: NOW_MS };
         let skipped = tested.runs.skip(read, skipping).now_or_never().expect("at once");
         assert!(skipped.len() > 10, "{}", skipped.len());

@@ -18,8 +18,9 @@ fn ballot(round: u64) -> Ballot {
 #[tokio::test(start_paused = true)]
 async fn each_state_is_read_back_although_most_are_stored_as_deltas() {
     let mut state = crate::tests::formed_state().await;
-    let (store, mut kept, mut deltas) =
-        (MemoryStore::new(Durability::Sync), KeptState::default(), 0);
+    let store = MemoryStore::new(Durability::Sync);
+    let mut kept = KeptState::default();
+    let mut deltas = 0;
     for _ in 0..200 {
         state = with_one_more(&state);
         Directory::new(&store).keep_state(&mut kept, &state).await.unwrap();

@@ -14,9 +14,10 @@ impl BucketCall<'_> {
         &mut self,
         query: ExactQuery,
     ) -> Result<ExactPage, OperationError> {
-        let (exact, hash) = (self.exact, u128::from(self.group.get()));
-        let (bound_ms, begun) =
-            (self.terms.freshness.max_staleness_ms, exact.runtime.clock.steady());
+        let exact = self.exact;
+        let hash = u128::from(self.group.get());
+        let bound_ms = self.terms.freshness.max_staleness_ms;
+        let begun = exact.runtime.clock.steady();
         let proof =
             bound_ms.and_then(|bound_ms| exact.recent_reads.within(hash, bound_ms.get(), begun));
         let is_planted = exact.runtime.instruments.has(PlantedBug::FollowerTrusted);
@@ -31,7 +32,8 @@ impl BucketCall<'_> {
             }
             is_ahead = is_at_one && page.revision < self.seen_revision();
         }
-        (self.is_stale, self.share) = (false, None);
+        self.is_stale = false;
+        self.share = None;
         let page = self.read_page(query).await.map_err(|error| match error {
             OperationError::Exact(ExactFailure::NoMajority(reached)) if is_ahead => {
                 OperationError::SessionAhead(reached)

@@ -25,7 +25,8 @@ impl BucketCall<'_> {
         // A batch has its own reservation, and the followers of a bucket share their pages.
         let is_list = matches!(query.keys, QueriedKeys::Range(..) | QueriedKeys::Indexed(_));
         let bytes = if is_list { memory_to_build(&query) } else { 0 };
-        let (room, deadline) = (&self.exact.runtime.memory.clients, self.terms.deadline);
+        let room = &self.exact.runtime.memory.clients;
+        let deadline = self.terms.deadline;
         let until = || (Instant::now() + PATIENCE).min(deadline);
         let mut share = match bytes {
             0 => Growing::default(),

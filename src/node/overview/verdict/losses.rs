@@ -30,7 +30,8 @@ pub(super) fn cut_off(facts: &Facts) -> Option<Finding> {
     if !is_cut_off(facts) || facts.is_kept_apart() || facts.waits_for_starts() {
         return None;
     }
-    let (all, this) = (facts.nodes.len(), facts.this());
+    let all = facts.nodes.len();
+    let this = facts.this();
     let seen = all - facts.down.len();
     let act = format!("{this} sees {seen} of {all} nodes: is it cut off?");
     let finding = Finding::new(Severity::Bad, "cut-off", UNREACHED, act).because(refused(facts));
@@ -192,7 +193,8 @@ pub(super) fn damaged_keys(facts: &Facts) -> Option<Finding> {
         return None;
     }
     let down: Vec<NodeId> = facts.down.iter().map(|away| away.node.clone()).collect();
-    let (keys, are) = (count(facts.damaged_keys, "key"), are(facts.damaged_keys as usize));
+    let keys = count(facts.damaged_keys, "key");
+    let are = are(facts.damaged_keys as usize);
     let act = format!("{keys} {are} damaged: start {}.", list(&down, "and"));
     let why = "A damaged record is replaced once all replicas of its key were asked. Until then requests for it may \
                be refused.";

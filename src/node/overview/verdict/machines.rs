@@ -11,7 +11,8 @@ fn starting(facts: &Facts) -> Option<Finding> {
     let (id, stage) = facts.starting.iter().find(is_stuck).or(facts.starting.first())?;
     let alike = facts.starting.iter().filter(|(_, other)| other == stage);
     let nodes: Vec<NodeId> = alike.map(|(node, _)| node.clone()).collect();
-    let (names, is) = (list(&nodes, "and"), are(nodes.len()));
+    let names = list(&nodes, "and");
+    let is = are(nodes.len());
     let its = if nodes.len() == 1 { "its" } else { "their" };
     let (severity, data) = match facts.copies.without_quorum {
         0 => (Severity::Warn, facts.data()),
@@ -126,7 +127,8 @@ pub(super) fn dead_link(facts: &Facts) -> Option<Finding> {
 
 pub(super) fn wrong_clock(facts: &Facts) -> Option<Finding> {
     let (_, ms) = facts.wrong_clocks.iter().max_by_key(|(_, ms)| ms.unsigned_abs())?;
-    let (by, way) = (milliseconds(ms.unsigned_abs()), if *ms > 0 { "ahead" } else { "behind" });
+    let by = milliseconds(ms.unsigned_abs());
+    let way = if *ms > 0 { "ahead" } else { "behind" };
     let act = match &nodes_of(&facts.wrong_clocks)[..] {
         [one] => format!("The clock of {one} is {by} {way}: correct it."),
         several => {

@@ -148,7 +148,8 @@ pub(super) fn wrong_clock(facts: &Facts) -> Option<Finding> {
     let pulls = facts.pulls.iter().filter(|_| facts.wrong_clocks.is_empty());
     let wrong = pulls.filter_map(|pull| Some((&pull.site, pull.link.wrong_clock_ms()?)));
     let (site, ms) = wrong.max_by_key(|(_, ms)| ms.unsigned_abs())?;
-    let (by, way) = (span(ms.unsigned_abs() / 1_000), if ms > 0 { "ahead of" } else { "behind" });
+    let by = span(ms.unsigned_abs() / 1_000);
+    let way = if ms > 0 { "ahead of" } else { "behind" };
     let act = format!("The clock of site {site} is {by} {way} this site's: correct the wrong one.");
     let why = "The site whose clock is ahead wins concurrent writes with `lww`, and sees values expire early.";
     let finding = Finding::new(Severity::Warn, "site-clock-wrong", facts.data(), act).because(why);

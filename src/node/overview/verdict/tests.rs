@@ -564,8 +564,8 @@ fn a_failing_pull_is_not_blamed_on_the_other_site_while_this_one_takes_no_writes
         (full, "this site has to take writes again."),
         (without_quorum(5, [4, 5], &[4]), "this site has to take writes again."),
     ] {
-        let (site, bucket) =
-            (SiteName::new("nyc").expect("valid"), Bucket::new("b").expect("valid"));
+        let site = SiteName::new("nyc").expect("valid");
+        let bucket = Bucket::new("b").expect("valid");
         for (age_ms, state) in [(60_000, "gets no changes from"), (0, "behind")] {
             let mut note = PullNote::default();
             note.trouble = Some((PullTrouble::Failing("why".into()), age_ms));
@@ -598,7 +598,8 @@ fn all_buckets_with_stuck_pulls_from_a_site_are_named() {
 }
 
 fn with_pull(change: impl FnOnce(&mut PullFacts)) -> Facts {
-    let (site, bucket) = (SiteName::new("nyc").expect("valid"), Bucket::new("b").expect("valid"));
+    let site = SiteName::new("nyc").expect("valid");
+    let bucket = Bucket::new("b").expect("valid");
     let note = PullNote::default().after_report(None, false, Some(0));
     let mut pull = PullFacts {
         site,

@@ -45,7 +45,8 @@ pub(super) fn put_abort_first(advice: &mut Vec<AdviceView>, facts: &Facts) {
             "starling cluster abort".into(),
         ),
     };
-    (advice[last].text, advice[last].command) = (text, Some(command));
+    advice[last].text = text;
+    advice[last].command = Some(command);
     advice.retain(|advice| !begins_transition(advice));
 }
 
@@ -87,7 +88,8 @@ pub(super) fn node_filling(facts: &Facts) -> Option<Finding> {
     if facts.filling.is_empty() {
         return None;
     }
-    let (names, count) = (list(&facts.filling, "and"), facts.filling.len());
+    let names = list(&facts.filling, "and");
+    let count = facts.filling.len();
     let act =
         facts.with_stop_warning(&format!("{names} {} being filled", are(count)), &facts.filling);
     let (fewest, wanted) = facts.copies.fewest;

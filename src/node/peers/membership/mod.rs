@@ -107,7 +107,8 @@ pub(crate) struct Membership {
 impl Membership {
     pub(crate) fn new() -> Self {
         let (inbox, outlet) = mpsc::channel(INBOX);
-        let (announcements, changed) = (Mutex::default(), Mutex::default());
+        let announcements = Mutex::default();
+        let changed = Mutex::default();
         Self { inbox, outlet: Mutex::new(Some(outlet)), announcements, changed }
     }
 
@@ -384,11 +385,13 @@ impl Swim {
     /// used up its retransmissions during the partition. Raising a suspicion's SWIM incarnation makes foca gossip it
     /// again.
     fn renew_suspicions(&mut self) {
-        let (now, patience) =
-            (Instant::now(), 2 * self.peers.runtime.settings.membership.suspicion);
-        let (mut suspicions, mut renewed) = (BTreeMap::new(), Vec::new());
+        let now = Instant::now();
+        let patience = 2 * self.peers.runtime.settings.membership.suspicion;
+        let mut suspicions = BTreeMap::new();
+        let mut renewed = Vec::new();
         for member in self.foca.iter_members().filter(|member| member.state() == State::Suspect) {
-            let (name, incarnation) = (member.id().addr(), member.incarnation());
+            let name = member.id().addr();
+            let incarnation = member.incarnation();
             let known = self.suspicions.get(&name).filter(|(known, _)| *known == incarnation);
             let since = known.map_or(now, |(_, since)| *since);
             if now - since > patience {
@@ -488,7 +491,8 @@ impl Swim {
 
     /// Publishes the failure detector's present view of the peers. Returns false if a peer's state is provisional.
     fn publish(&self) -> bool {
-        let (layout, mut is_settled) = (self.current(), true);
+        let layout = self.current();
+        let mut is_settled = true;
         let members: BTreeMap<(&NodeId, DataIncarnation), (State, &Swimmer)> = self
             .foca
             .iter_membership_state()

@@ -77,7 +77,9 @@ pub(super) struct Suspicion {
 impl Suspicion {
     pub(super) fn begin(peers: &Arc<Peers>, peer: &Arc<Peer>, nodes: usize, stretch: f64) -> Self {
         let period = for_size(peers.runtime.settings.membership.suspicion, nodes);
-        let (peer, begun, has_responded) = (Arc::clone(peer), Instant::now(), Arc::default());
+        let peer = Arc::clone(peer);
+        let begun = Instant::now();
+        let has_responded = Arc::default();
         let suspicion = Self { peer, period, begun, periods: 1, stretch, has_responded };
         suspicion.call(peers);
         suspicion
@@ -89,8 +91,9 @@ impl Suspicion {
 
     fn call(&self, peers: &Arc<Peers>) {
         let Some(layout) = peers.layout.get() else { return };
-        let (caller, peer, deadline) =
-            (Arc::clone(peers), Arc::clone(&self.peer), self.end_of_period());
+        let caller = Arc::clone(peers);
+        let peer = Arc::clone(&self.peer);
+        let deadline = self.end_of_period();
         let has_responded = Arc::clone(&self.has_responded);
         drop(peers.runtime.tasks.spawn(async move {
             let answer = caller.call_in_ring(&layout, &peer, &Request::Progress, deadline).await;
@@ -114,7 +117,8 @@ impl Suspicion {
         }
         // After a pause of this node, the response may be waiting to be read.
         if self.has_responded.swap(false, Ordering::SeqCst) || late > settings.probe_period {
-            (self.begun, self.periods) = (Instant::now(), self.periods + 1);
+            self.begun = Instant::now();
+            self.periods += 1;
             self.call(peers);
             return Some(settings.suspicion);
         }

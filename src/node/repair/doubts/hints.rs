@@ -59,8 +59,9 @@ impl Doubts {
         let range = KeyRange { start: doubt.first.clone(), ..KeyRange::only(doubt.last.clone()) };
         let mut cursor = self.disk.store.cursor(Space::Hints, range);
         let restored_at = self.disk.directory().restored_at().await?;
-        let (work, mut checked, mut unknown) =
-            ("looking for delivered hints that are back", 0, BTreeSet::new());
+        let work = "looking for delivered hints that are back";
+        let mut checked = 0;
+        let mut unknown = BTreeSet::new();
         while let Some(hints) = cursor.next_page(PAGE).await? {
             self.runtime.set_start_progress(work, &format!("{work}: {checked} checked so far"));
             checked += hints.len();

@@ -27,8 +27,10 @@ impl Doubts {
     /// A vnode whose digests would be rebuilt was not checked. The new digests would vouch for its returned records.
     pub(super) async fn remove_returned(&self, layout: &Layout) -> Result<(), DirectoryError> {
         // A former holder hands its records over, so its vnodes count too.
-        let (held, known) = (held_vnodes(layout), self.replica.trees.known());
-        let (work, mut unknown) = ("looking for deleted records that are back", BTreeSet::new());
+        let held = held_vnodes(layout);
+        let known = self.replica.trees.known();
+        let work = "looking for deleted records that are back";
+        let mut unknown = BTreeSet::new();
         let mut unchecked = None;
         for doubt in self.ranges.iter().filter(|doubt| doubt.space == Space::Records) {
             let vnodes =

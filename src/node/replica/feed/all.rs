@@ -99,7 +99,8 @@ impl Feeds {
         if table.known.contains_key(&id) {
             return;
         }
-        let (rows, common) = (FeedRows(id), Arc::clone(&self.common));
+        let rows = FeedRows(id);
+        let common = Arc::clone(&self.common);
         let count = common.count.load(Ordering::SeqCst);
         // A feed in the first state may be older than this process, although it has no rows.
         let born = before.map(|_| ChangeStamp { start: common.start, count }).unwrap_or_default();
@@ -231,7 +232,8 @@ impl Replica {
     pub(super) async fn empty_feed(&self, feed: &Feed) -> Result<(), CommitError> {
         let _gate = self.locks.close_gate().await;
         let layout = self.layout.get().expect("a node with change lists has a layout");
-        let (mut batch, (start, end)) = (Batch::default(), feed.rows.all());
+        let mut batch = Batch::default();
+        let (start, end) = feed.rows.all();
         batch.delete_range(Space::Changes, start, end);
         feed.renew(&mut batch, &Vec::from_iter(vnodes_of(&layout, &feed.bucket)));
         self.disk.commit(batch, Syncing::Always).await?;

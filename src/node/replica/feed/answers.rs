@@ -129,7 +129,8 @@ impl Replica {
         bucket: &Bucket,
     ) -> Result<ListedChanges, Refusal> {
         let mut listed = self.horizon(feed).await;
-        let (now, next) = (layout.state.factor_of(bucket), layout.state.next_factor_of(bucket));
+        let now = layout.state.factor_of(bucket);
+        let next = layout.state.next_factor_of(bucket);
         for vnode in layout.next_vnodes() {
             if vnode.table == next && (now != next || layout.is_incoming(vnode)) {
                 listed.until = listed.until.min(feed.limit(vnode));
@@ -163,7 +164,8 @@ impl Replica {
             }
             Refusal::StoreFailed
         })?;
-        let (mut rows, mut last) = (page.entries.iter(), after);
+        let mut rows = page.entries.iter();
+        let mut last = after;
         while listed.entries.len() < most
             && let Some((row, value)) = rows.next()
         {
@@ -178,7 +180,8 @@ impl Replica {
             last = stamp;
         }
         if rows.len() > 0 || page.next.is_some() {
-            (listed.until, listed.is_cut) = (last, true);
+            listed.until = last;
+            listed.is_cut = true;
         }
         self.complete(feed, after, listed)
     }

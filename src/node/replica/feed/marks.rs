@@ -30,8 +30,8 @@ impl Feed {
 impl FeedUpkeep {
     /// Asks for the upkeep of the feeds that have marks in the future.
     pub(super) fn find_early_marks(&self) {
-        let (feeds, most_ms) =
-            (&self.replica.feeds, self.replica.runtime.shared_ms() + TOLERANCE_MS);
+        let feeds = &self.replica.feeds;
+        let most_ms = self.replica.runtime.shared_ms() + TOLERANCE_MS;
         if feeds.common.latest_mark_ms.fetch_min(most_ms, Ordering::SeqCst) > most_ms {
             let early =
                 feeds.all().into_iter().filter(|it| it.state.borrow().latest_mark_ms > most_ms);

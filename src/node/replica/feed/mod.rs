@@ -172,7 +172,8 @@ impl Feed {
 
 /// The vnodes in which this node holds or receives keys of a bucket.
 fn vnodes_of(layout: &Layout, bucket: &Bucket) -> BTreeSet<VnodeId> {
-    let (now, next) = (layout.state.factor_of(bucket), layout.state.next_factor_of(bucket));
+    let now = layout.state.factor_of(bucket);
+    let next = layout.state.next_factor_of(bucket);
     let own = layout.own_vnodes().into_iter().filter(|vnode| vnode.table == now);
     own.chain(layout.next_vnodes().into_iter().filter(|vnode| vnode.table == next)).collect()
 }

@@ -120,7 +120,8 @@ impl EntryMoves {
 impl EntryMove {
     fn add_to(&self, batch: &mut Batch, open: &mut OpenStamps) {
         let Self { feed, vnode, key, before, change } = self;
-        let (rows, vnode) = (feed.rows, *vnode);
+        let rows = feed.rows;
+        let vnode = *vnode;
         if let (RowChange::Stripped | RowChange::Purged, Some(stamp)) = (change, before.stamp) {
             feed.with(|state| state.gaps.raise_limit(batch, vnode, stamp));
         }
@@ -207,7 +208,8 @@ impl Replica {
             (_, Some(_)) => RowChange::Stripped,
             (_, None) => RowChange::Listed(Expiries::of(record, self.runtime.shared_ms())),
         };
-        let (vnode, key) = (place.vnode, place.path.key.clone());
+        let vnode = place.vnode;
+        let key = place.path.key.clone();
         Ok(Some(Box::new(EntryMove { feed, vnode, key, before, change })))
     }
 

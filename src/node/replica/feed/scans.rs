@@ -120,7 +120,8 @@ impl FeedUpkeep {
         vnode: VnodeId,
         restarts: u64,
     ) -> anyhow::Result<()> {
-        let (replica, id) = (Arc::clone(&self.replica), only.map(|feed| feed.rows.0));
+        let replica = Arc::clone(&self.replica);
+        let id = only.map(|feed| feed.rows.0);
         let is_it =
             |it: &&Relisting| (it.feed, it.restarts, it.walk.vnode) == (id, restarts, vnode);
         let begun = self.scans.relisting.as_ref().filter(is_it);

@@ -117,7 +117,8 @@ impl FeedUpkeep {
             self.visits = std::mem::take(&mut *replica.feeds.common.changed.lock());
             self.visits.extend(self.timers.due(replica.runtime.shared_ms()));
         }
-        let (until, mut has_more) = (Instant::now() + EVERY, false);
+        let until = Instant::now() + EVERY;
+        let mut has_more = false;
         while Instant::now() < until
             && let Some(id) = self.visits.pop_first()
         {
@@ -184,7 +185,8 @@ impl FeedUpkeep {
     ) -> anyhow::Result<u64> {
         let range = feed.rows.expiries_from(from_ms);
         let page = self.replica.disk.store.scan(Space::Changes, range, AT_ONCE).await?;
-        let (mut batch, mut places) = (Batch::default(), BTreeMap::new());
+        let mut batch = Batch::default();
+        let mut places = BTreeMap::new();
         let mut next_ms =
             page.next.and_then(|row| FeedRows::parse_expiry(&row)).map_or(u64::MAX, |it| it.0);
         for (row, _) in page.entries {
@@ -216,7 +218,8 @@ impl FeedUpkeep {
             // Block the adoption of a new cluster state, and with it all changes of the feeds that are in use.
             let _guard = locks.lock_all(std::iter::empty()).await;
             let Some(id) = next_unused() else { break };
-            let (mut batch, (start, end)) = (Batch::default(), FeedRows(id).all());
+            let mut batch = Batch::default();
+            let (start, end) = FeedRows(id).all();
             batch.delete_range(Space::Changes, start.clone(), end.clone());
             disk.commit(batch, Syncing::Later).await?;
             disk.store.note_dropped(Space::Changes, vec![KeyRange::new(start, end)]);
@@ -242,7 +245,8 @@ impl FeedUpkeep {
         for (feed, place) in keys {
             let before = replica.key_row(&feed, &place).await?;
             let change = self.change_of(chore, &place, before).await?;
-            let (vnode, key) = (place.vnode, place.path.key);
+            let vnode = place.vnode;
+            let key = place.path.key;
             moves.push(EntryMove { feed, vnode, key, before, change }, false);
         }
         let stamps = moves.add_to(&mut batch);

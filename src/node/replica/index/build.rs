@@ -40,8 +40,9 @@ impl IndexWork<'_> {
         let guard = self.lock(bucket, keys.iter()).await?;
         let is_planted = replica.runtime.instruments.has(PlantedBug::BuildOutsideTheLock);
         let second = if is_planted { first.clone() } else { scan().await? };
-        let (mut batch, mut bytes, mut budget) =
-            (Batch::default(), 0, RowBudget::new(AT_ONCE.entries));
+        let mut batch = Batch::default();
+        let mut bytes = 0;
+        let mut budget = RowBudget::new(AT_ONCE.entries);
         let terms = ChangeOptions::default();
         let mut next = first.next.into_iter().chain(second.next).min();
         for (key, stored) in second.entries.into_iter().filter(|(key, _)| keys.contains(key)) {
@@ -54,7 +55,8 @@ impl IndexWork<'_> {
             bytes += stored.len() as u64;
             match Record::from_stored_bytes(stored) {
                 Ok(record) => {
-                    let (layout, indexes) = (self.layout, std::slice::from_ref(index));
+                    let layout = self.layout;
+                    let indexes = std::slice::from_ref(index);
                     let key = IndexedKey { replica, layout, place: &place, indexes };
                     let values = [Vec::new(), key.values_of(&record).await];
                     batch.append(key.change(values, &mut budget, &terms).await?.batch);

@@ -83,7 +83,8 @@ impl Indexes {
                 return Ok(Self { state: Mutex::new(state), due: Notify::new() });
             };
             if key == IndexRows::SWEEP_MARK {
-                (state.sweeps_asked, state.has_sweep_mark) = (1, true);
+                state.sweeps_asked = 1;
+                state.has_sweep_mark = true;
             }
             if let Some(rows) = IndexRows::of_row(&key) {
                 let stored = (key == rows.progress()).then(|| frame::decode(&value, FORMAT).ok());
@@ -239,7 +240,8 @@ impl Replica {
             state.builds.values_mut().for_each(|next| *next = FIRST_RECORD);
             state.unbuilt = state.declared.keys().copied().collect();
         }
-        (state.is_damaged, state.emptied) = (false, state.emptied + 1);
+        state.is_damaged = false;
+        state.emptied += 1;
         Ok(())
     }
 }

@@ -80,7 +80,8 @@ impl IndexedKey<'_> {
     /// The values that have rows. A record that an earlier layout left in the wrong partition has none, because its rows
     /// would collide with those of the key's real record.
     pub(super) async fn values_of(&self, record: &Record) -> Vec<IndexedValue> {
-        let (state, Place { path, vnode, .. }) = (&self.layout.state, self.place);
+        let state = &self.layout.state;
+        let Place { path, vnode, .. } = self.place;
         if record.versions().is_empty() || state.vnode_of(path).partition != vnode.partition {
             return Vec::new();
         }
@@ -154,7 +155,8 @@ impl IndexedKey<'_> {
             // A sibling with the same term may live longer, so the row must not expire with this value.
             let lasting = IndexedValue { expires_ms: u64::MAX, ..value.clone() };
             let _share = self.room_for(MAX_RECORD_ROW_BYTES).await;
-            let (mut batch, mut found) = (Batch::default(), RecordTerms::new(&self.place.path.key));
+            let mut batch = Batch::default();
+            let mut found = RecordTerms::new(&self.place.path.key);
             found.add(&lasting, self.indexes);
             self.put_rows(&mut batch, found.into_rows());
             disk.commit(batch, Syncing::Always).await.map_err(|_| Refusal::StoreFailed)?;

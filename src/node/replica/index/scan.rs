@@ -35,7 +35,8 @@ impl Replica {
             self.wait_if_uncompared(&layout, &vnodes).await;
         }
         let has = |bug| self.runtime.instruments.has(bug);
-        let (findings, emptied) = (self.vnodes.findings(), self.indexes.state.lock().emptied);
+        let findings = self.vnodes.findings();
+        let emptied = self.indexes.state.lock().emptied;
         let is_built =
             || self.indexes.next_record(range.id).is_none() || has(PlantedBug::UnbuiltCounts);
         if !is_built() {
@@ -63,8 +64,8 @@ impl Replica {
     /// higher limit.
     async fn first_rows(&self, range: &IndexRange, limit: usize) -> Result<RowPage, Refusal> {
         let expired_ms = self.runtime.shared_ms().saturating_sub(EXPIRY_MARGIN_MS);
-        let (rows, limit) =
-            (IndexRows(range.id).rows(&range.positions), limit.clamp(1, LOOKED_AT.entries));
+        let rows = IndexRows(range.id).rows(&range.positions);
+        let limit = limit.clamp(1, LOOKED_AT.entries);
         let mut entries = limit + ReplicationFactor::all().count();
         loop {
             let most = ScanLimit { entries: entries.min(LOOKED_AT.entries), ..LOOKED_AT };

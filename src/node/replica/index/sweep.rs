@@ -74,7 +74,8 @@ impl IndexWork<'_> {
         index: &DeclaredIndex,
         rows: &mut RowsByRecord,
     ) -> Result<u64, ReadError> {
-        let (store, mut bytes) = (&self.replica.disk.store, 0);
+        let store = &self.replica.disk.store;
+        let mut bytes = 0;
         let mut left: Vec<KeyRange> = rows.keys().cloned().map(KeyRange::only).collect();
         while !left.is_empty() {
             let page = store.walk(Space::Records, left.clone(), Order::Ascending, PAGE).await?;
@@ -86,7 +87,9 @@ impl IndexWork<'_> {
                     positions.clear();
                     continue;
                 };
-                let (replica, layout, indexes) = (&**self.replica, self.layout, &[][..]);
+                let replica = &**self.replica;
+                let layout = self.layout;
+                let indexes = &[][..];
                 let values =
                     IndexedKey { replica, layout, place, indexes }.values_of(&record).await;
                 let values = values.iter().map(|indexed| &indexed.value);

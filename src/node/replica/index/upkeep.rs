@@ -156,14 +156,16 @@ impl IndexUpkeep {
             *next_row = next.unwrap_or_else(|| IndexRows(id).all().1);
             pace.rest(bytes).await;
         }
-        let (begun_for, _gate) = (*begun_for, work.pass_gate([].into_iter()).await?);
+        let begun_for = *begun_for;
+        let _gate = work.pass_gate([].into_iter()).await?;
         if begun_for == asked() && work.replica.indexes.state.lock().has_sweep_mark {
             let mut batch = Batch::default();
             batch.delete(Space::Index, IndexRows::SWEEP_MARK);
             work.replica.disk.commit(batch, Syncing::Later).await?;
             work.replica.indexes.state.lock().has_sweep_mark = false;
         }
-        (self.sweeps_done, self.sweep) = (begun_for, None);
+        self.sweeps_done = begun_for;
+        self.sweep = None;
         Ok(begun_for == asked())
     }
 }
@@ -188,7 +190,8 @@ impl IndexWork<'_> {
     ) -> anyhow::Result<KeyGuard> {
         let guard = self.pass_gate(keys).await?;
         let present = self.replica.layout.get().ok_or(Refusal::NotServing)?;
-        let (now, begun) = (&present.state.features, &self.layout.state.features);
+        let now = &present.state.features;
+        let begun = &self.layout.state.features;
         let is_alike = now.separator(bucket) == begun.separator(bucket)
             && now.has_documents(bucket) == begun.has_documents(bucket)
             && ordinary_indexes(now, bucket) == ordinary_indexes(begun, bucket);
@@ -227,7 +230,8 @@ impl IndexWork<'_> {
             let in_use =
                 bucket.map_or(&[][..], |it| ordinary_indexes(&present.state.features, &it));
             if in_use.iter().all(|index| index.id != id) {
-                let (mut batch, (start, end)) = (Batch::default(), IndexRows(id).all());
+                let mut batch = Batch::default();
+                let (start, end) = IndexRows(id).all();
                 batch.delete_range(Space::Index, start.clone(), end.clone());
                 disk.commit(batch, Syncing::Later).await?;
                 disk.store.note_dropped(Space::Index, vec![KeyRange::new(start, end)]);

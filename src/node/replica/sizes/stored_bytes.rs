@@ -33,7 +33,8 @@ fn counts_until_ms(head: &VersionHead) -> u64 {
 impl StoredBytes {
     /// The lengths of a record's values. The key counts as long as any of them does.
     pub(crate) fn of(key: &Key, record: &Record) -> Self {
-        let (mut size, mut last_ms) = (Self::default(), None);
+        let mut size = Self::default();
+        let mut last_ms = None;
         for version in record.versions().iter().filter(|it| !it.head().is_deletion()) {
             let Some(value) = version.value() else { continue };
             let until_ms = counts_until_ms(&version.head());
@@ -122,7 +123,8 @@ mod tests {
 
     #[test]
     fn the_entries_of_steady_writes_are_bounded() {
-        let (mut one_ttl, mut all_ttls) = (StoredBytes::default(), StoredBytes::default());
+        let mut one_ttl = StoredBytes::default();
+        let mut all_ttls = StoredBytes::default();
         for second in 1..20_000_u64 {
             let now_ms = 1_000 * second;
             one_ttl.add(&written(now_ms, 4_000_000, 1));
@@ -142,7 +144,8 @@ mod tests {
         fn a_value_counts_for_most_of_its_lifetime_and_never_longer(
             steps in vec((0..8_usize, 0..20_000_u64, 2..200_000_u64, 0..1_000_u64), 0..200),
         ) {
-            let (mut sum, mut now_ms) = (StoredBytes::default(), 1_000_000);
+            let mut sum = StoredBytes::default();
+            let mut now_ms = 1_000_000;
             // For each key: its size, its expiry, its lifetime and its length.
             let mut keys: [(StoredBytes, u64, u64, u64); 8] = <_>::default();
             for (key, pause_ms, ttl_ms, bytes) in steps {

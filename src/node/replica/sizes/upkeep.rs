@@ -61,7 +61,8 @@ impl Recurring for SizeUpkeep {
     }
 
     async fn round(&mut self, report: &Report) -> RoundOutcome {
-        let (mut outcome, mut failed) = (RoundOutcome::Done, Vec::new());
+        let mut outcome = RoundOutcome::Done;
+        let mut failed = Vec::new();
         self.retry_at = None;
         let mut pace =
             Pace::new(&self.replica.runtime, BYTES_PER_SECOND).at_least(LEAST_BYTES_PER_SECOND);
@@ -98,13 +99,15 @@ impl SizeUpkeep {
 
     /// Takes over the quotas and the vnodes of the current layout, which it returns.
     fn follow(&mut self) -> Option<Arc<Layout>> {
-        let (layout, sizes) = (self.replica.layout.get()?, &self.replica.sizes);
+        let layout = self.replica.layout.get()?;
+        let sizes = &self.replica.sizes;
         let before = self.seen.replace(Arc::clone(&layout));
         if before.as_ref().is_some_and(|before| before.stamp == layout.stamp) {
             return Some(layout);
         }
         let changed = layout.changed_buckets(before.as_deref().map(Layout::stamped).as_ref());
-        let (features, mut table) = (&layout.state.features, sizes.table.lock());
+        let features = &layout.state.features;
+        let mut table = sizes.table.lock();
         for bucket in changed.iter() {
             if features.quota(bucket).is_none() || features.exact(bucket).is_some() {
                 table.buckets.remove(bucket);
@@ -145,7 +148,8 @@ impl SizeUpkeep {
     }
 
     async fn measure(&self, subject: &ScanSubject, pace: &mut Pace) -> Result<(), ReadError> {
-        let (store, table) = (&self.replica.disk.store, &self.replica.sizes.table);
+        let store = &self.replica.disk.store;
+        let table = &self.replica.sizes.table;
         let (next, bytes, changed) = Default::default();
         table.lock().scan = Some(SizeScan { of: subject.clone(), next, bytes, changed });
         match subject {
@@ -181,12 +185,12 @@ impl SizeUpkeep {
             drop(self.replica.locks.lock(key).await);
         }
         let size_of = |(key, stored): &(Bytes, Bytes)| {
-            let ((_, path), record) =
-                (parse_record_key(key).ok()?, Record::from_stored_bytes(stored.clone()).ok()?);
+            let (_, path) = parse_record_key(key).ok()?;
+            let record = Record::from_stored_bytes(stored.clone()).ok()?;
             Some((key.clone(), StoredBytes::of(&path.key, &record)))
         };
-        let (records, now_ms) =
-            (page.entries.iter().filter_map(size_of).collect(), self.replica.runtime.shared_ms());
+        let records = page.entries.iter().filter_map(size_of).collect();
+        let now_ms = self.replica.runtime.shared_ms();
         let goes_on = self.replica.sizes.table.lock().add_page(records, page.next.as_ref(), now_ms);
         pace.rest(page.entries.iter().map(|(_, stored)| stored.len() as u64).sum()).await;
         page.next.clone().filter(|_| goes_on && !self.is_stopping())

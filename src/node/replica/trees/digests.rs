@@ -55,7 +55,8 @@ impl Trees {
         if before == after {
             return;
         }
-        let (old_key, key) = (before.entry_key(place), after.entry_key(place));
+        let old_key = before.entry_key(place);
+        let key = after.entry_key(place);
         if let Some(old_key) = old_key.filter(|old_key| Some(old_key) != key.as_ref()) {
             batch.delete(Space::Deletes, old_key);
         }
@@ -89,7 +90,8 @@ impl Trees {
         let ranges: Vec<KeyRange> = ranges.collect();
         let read = self.disk.store.walk(Space::Trees, ranges.clone(), Order::Ascending, limit);
         let Page { entries, next } = read.await?;
-        let (mut entries, mut page) = (entries.into_iter().peekable(), LeafPage::default());
+        let mut entries = entries.into_iter().peekable();
+        let mut page = LeafPage::default();
         for ((vnode, _), range) in leaves.iter().zip(ranges) {
             let mut digests = Digests::new();
             while let Some((key, value)) = entries.next_if(|(key, _)| range.contains(key)) {

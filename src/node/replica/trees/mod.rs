@@ -192,7 +192,8 @@ impl Trees {
 
     /// The numbers of deleted records on this node.
     pub(crate) fn deleted(&self) -> DeletedCounts {
-        let (state, mut sum) = (self.state.lock(), DeletedCounts::default());
+        let state = self.state.lock();
+        let mut sum = DeletedCounts::default();
         let read = state.deleted.iter().filter(|(vnode, _)| !state.unread.contains(vnode));
         read.for_each(|(_, counts)| sum.add(*counts, 1));
         sum
@@ -236,7 +237,8 @@ impl Trees {
         &self,
         changes: impl IntoIterator<Item = (&'a Place, TreeEntryChange)>,
     ) {
-        let (shape, mut state) = (self.layout.shape(), self.state.lock());
+        let shape = self.layout.shape();
+        let mut state = self.state.lock();
         let skips = self.runtime.instruments.has(PlantedBug::TreeNotUpdated);
         for (place, change) in changes {
             if skips && change.before != TreeEntry::Absent {

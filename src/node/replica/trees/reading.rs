@@ -49,7 +49,8 @@ impl VnodeEntries<'_> {
             && let Some(rest) = self.rest.take().map(|rest| rest.resume_at(range.start.clone()))
         {
             let page = self.snapshot.scan(self.space, rest.clone(), LONG_PAGE).await?;
-            (self.read, self.rest) = (page.entries.into(), page.next.map(|it| rest.resume_at(it)));
+            self.read = page.entries.into();
+            self.rest = page.next.map(|it| rest.resume_at(it));
         }
         let count = self.read.partition_point(|(key, _)| range.contains(key));
         Ok((count > 0).then(|| self.read.drain(..count).collect()))
@@ -80,7 +81,8 @@ impl Replica {
         let (Some(first), Some(last)) = (vnodes.first(), vnodes.last()) else { return Ok(()) };
         let all = KeyRange { start: vnode_range(*first).start, end: vnode_range(*last).end };
         let _reading = self.trees.reading.lock().await;
-        let (replica, vnodes) = (Arc::clone(self), vnodes.to_vec());
+        let replica = Arc::clone(self);
+        let vnodes = vnodes.to_vec();
         // Requests wait for the gate, so the task that closes it must not have a low priority.
         let beginning = async move {
             let _gate = replica.locks.close_gate().await;
@@ -127,8 +129,10 @@ impl Trees {
             read: VecDeque::new(),
             rest: Some(all.clone()),
         };
-        let (mut digests, mut deletes) = (entries_in(Space::Trees), entries_in(Space::Deletes));
-        let (mut pace, leaves) = (Pace::new(&self.runtime, 0), self.layout.shape().leaves());
+        let mut digests = entries_in(Space::Trees);
+        let mut deletes = entries_in(Space::Deletes);
+        let mut pace = Pace::new(&self.runtime, 0);
+        let leaves = self.layout.shape().leaves();
         for mut correction in corrections {
             let range = vnode_range(correction.vnode);
             for entries in [&mut digests, &mut deletes] {
@@ -157,7 +161,8 @@ impl Trees {
     }
 
     fn apply(&self, Correction { vnode, leaves, deleted, has_damage }: Correction) {
-        let (shape, mut state) = (self.layout.shape(), self.state.lock());
+        let shape = self.layout.shape();
+        let mut state = self.state.lock();
         if !state.being_read.remove(&vnode) {
             return;
         }
@@ -184,7 +189,8 @@ impl Correction {
                 self.has_damage = true;
                 continue;
             };
-            let (leaf, hash) = (LeafIndex(leaf), entry_hash(path, digest));
+            let leaf = LeafIndex(leaf);
+            let hash = entry_hash(path, digest);
             match self.leaves.last_mut() {
                 Some((last, sum)) if *last == leaf => *sum ^= hash,
                 _ => self.leaves.push((leaf, hash)),

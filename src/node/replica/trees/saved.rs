@@ -42,7 +42,8 @@ impl Trees {
         if !is_sound {
             return Ok(());
         }
-        let (boot, mut left) = (self.runtime.opened.boot.this.number, self.known());
+        let boot = self.runtime.opened.boot.this.number;
+        let mut left = self.known();
         for number in 0.. {
             let trees = self.next_part(&mut left);
             let part = SavedPart { boot, trees, is_last: left.is_empty() };
@@ -57,7 +58,9 @@ impl Trees {
     }
 
     fn next_part(&self, left: &mut BTreeSet<VnodeId>) -> Vec<SavedTree> {
-        let (state, mut trees, mut count) = (self.state.lock(), Vec::new(), 0);
+        let state = self.state.lock();
+        let mut trees = Vec::new();
+        let mut count = 0;
         while count < LEAVES_IN_A_PART
             && let Some(vnode) = left.pop_first()
         {

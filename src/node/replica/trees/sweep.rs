@@ -159,8 +159,8 @@ impl Sweep<'_> {
         let Replica { runtime, disk, .. } = &**self.replica;
         let range =
             if space == Space::Trees { vnode_range(self.vnode) } else { dated_of(self.vnode) };
-        let (mut cursor, mut pace) =
-            (disk.store.cursor(space, range.clone()), Pace::new(runtime, 0));
+        let mut cursor = disk.store.cursor(space, range.clone());
+        let mut pace = Pace::new(runtime, 0);
         let prefix = vnode_key(self.vnode);
         let record_key = |entry: &Bytes, bucket: &Bucket| {
             let path = match space {
@@ -201,8 +201,10 @@ impl Sweep<'_> {
             true => disk.refuse_while_failing()?,
             false => disk.refuse_upkeep()?,
         }
-        let (replica, bucket) = (Arc::clone(self.replica), bucket.clone());
-        let (vnode, settled_failures) = (self.vnode, self.settled_failures);
+        let replica = Arc::clone(self.replica);
+        let bucket = bucket.clone();
+        let vnode = self.vnode;
+        let settled_failures = self.settled_failures;
         // In the foreground, since clients may wait for the keys' locks.
         let removing = async move {
             let sweep = Sweep { replica: &replica, vnode, settled_failures };

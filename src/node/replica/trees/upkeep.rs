@@ -44,7 +44,8 @@ impl TreeUpkeep {
 
     /// Reads trees for a moment. The task reads the others.
     pub(crate) async fn read_first(&self) -> Result<(), ReadError> {
-        let (replica, until) = (&self.replica, Instant::now() + BEFORE_SERVING);
+        let replica = &self.replica;
+        let until = Instant::now() + BEFORE_SERVING;
         let goes_on = || Instant::now() < until && !replica.runtime.phase.borrow().is_over();
         while goes_on() && !replica.runtime.instruments.reads_trees_late() {
             let unread = self.left().await.unread;
@@ -69,7 +70,9 @@ impl TreeUpkeep {
 
     /// Works until all trees are ready, except those that fail. Returns the last error.
     async fn work(&self, report: &Report) -> anyhow::Result<()> {
-        let (mut failed, mut outcome, mut total) = (BTreeSet::new(), Ok(()), 0);
+        let mut failed = BTreeSet::new();
+        let mut outcome = Ok(());
+        let mut total = 0;
         while !self.replica.runtime.phase.borrow().is_over() {
             let Unready { mut unread, mut unswept } = self.left().await;
             unread.retain(|vnode| !failed.contains(vnode));

@@ -16,7 +16,8 @@ use starling_types::Release;
 async fn runtime() -> Arc<Runtime> {
     let loaded = Settings::load(None, std::iter::empty(), Overrides::default());
     let settings = Arc::new(loaded.expect("the defaults are right").settings);
-    let (store, random) = (MemoryStore::new(Durability::Sync), Randomness::from_seed(7));
+    let store = MemoryStore::new(Durability::Sync);
+    let random = Randomness::from_seed(7);
     let directory = Directory::new(&store);
     let opened = directory.open(&settings.id, Durability::Sync, &random, (Release::THIS, 0)).await;
     let opened = opened.expect("it is new");
@@ -55,7 +56,8 @@ impl Recurring for Scripted {
 
 #[tokio::test(start_paused = true)]
 async fn a_task_reports_its_status_survives_a_panic_and_ends_with_the_node() {
-    let (runtime, rounds) = (runtime().await, Arc::new(AtomicU32::new(0)));
+    let runtime = runtime().await;
+    let rounds = Arc::new(AtomicU32::new(0));
     let stands = vec![
         RoundOutcome::Failed("why".into()),
         RoundOutcome::Waiting("node-2".into()),
@@ -118,7 +120,8 @@ impl Recurring for Unsteady {
 
 #[tokio::test(start_paused = true)]
 async fn work_that_panics_before_its_round_is_restarted_and_notified_of_shutdown() {
-    let (runtime, rounds) = (runtime().await, Arc::new(AtomicU32::new(0)));
+    let runtime = runtime().await;
+    let rounds = Arc::new(AtomicU32::new(0));
     runtime.run_to_its_end(Unsteady { tries: 0, rounds: Arc::clone(&rounds) });
     sleep(Duration::from_millis(1_500)).await;
     assert_eq!(runtime.reports.view().remove(0).state, TaskState::Failed);

@@ -38,7 +38,8 @@ async fn patch(world: &World, key: &KeyPath, patch: BucketPatch) {
 #[tokio::test(start_paused = true)]
 async fn after_the_grace_only_the_receipt_stays_and_nothing_changes_for_clients() {
     const DAY_MS: i64 = 24 * 3_600 * 1_000;
-    let (world, key) = (three().await, path("b", "k"));
+    let world = three().await;
+    let key = path("b", "k");
     cache(&world, &key, "10s").await;
     sleep(GRACE).await;
     assert_eq!(holders(&world, 3, &key), 3, "the grace counts from the expiry");
@@ -61,7 +62,8 @@ async fn after_the_grace_only_the_receipt_stays_and_nothing_changes_for_clients(
 
 #[tokio::test(start_paused = true)]
 async fn an_overwritten_value_leaves_no_date_behind() {
-    let (world, key) = (three().await, path("b", "k"));
+    let world = three().await;
+    let key = path("b", "k");
     for number in 0..20 {
         world.put(1, &key, "value").ttl("1h").with_key(number).level(Level::All).ok().await;
         sleep(Duration::from_secs(1)).await;
@@ -73,7 +75,8 @@ async fn an_overwritten_value_leaves_no_date_behind() {
 
 #[tokio::test(start_paused = true)]
 async fn nothing_is_freed_while_a_replica_is_down() {
-    let (mut world, key) = (three().await, path("b", "k"));
+    let mut world = three().await;
+    let key = path("b", "k");
     cache(&world, &key, "10s").await;
     world.crash(3);
     sleep(GRACE * 5).await;
@@ -84,7 +87,8 @@ async fn nothing_is_freed_while_a_replica_is_down() {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_replica_that_lacks_a_value_lets_the_others_free_it() {
-    let (world, key) = (three().await, path("b", "k"));
+    let world = three().await;
+    let key = path("b", "k");
     world.member(3).store.leave_free(Some(0));
     world.settle().await;
     world.put(1, &key, "value").ttl("10s").with_key(7).ok().await;
@@ -99,7 +103,8 @@ async fn a_full_replica_that_lacks_a_value_lets_the_others_free_it() {
 #[tokio::test(start_paused = true)]
 async fn a_down_node_keeps_only_the_bytes_of_its_own_partitions() {
     let world = World::new(5).configure(|settings| settings.gc_grace = GRACE);
-    let (mut world, keys) = (world.started().await, keys(20));
+    let mut world = world.started().await;
+    let keys = keys(20);
     world.settle().await;
     for key in &keys {
         world.put(1, key, "value").ttl("10s").level(Level::All).ok().await;
@@ -114,7 +119,8 @@ async fn a_down_node_keeps_only_the_bytes_of_its_own_partitions() {
 
 #[tokio::test(start_paused = true)]
 async fn one_wrong_clock_frees_nothing_even_on_a_full_disk() {
-    let (mut world, keys) = (with_default_grace(3).await, keys(12));
+    let mut world = with_default_grace(3).await;
+    let keys = keys(12);
     for key in &keys {
         cache(&world, key, "20h").await;
     }
@@ -129,7 +135,8 @@ async fn one_wrong_clock_frees_nothing_even_on_a_full_disk() {
 
 #[tokio::test(start_paused = true)]
 async fn a_sole_replica_that_starts_with_a_wrong_clock_waits_for_the_whole_grace() {
-    let (mut world, key) = (with_default_grace(1).await, path("b", "k"));
+    let mut world = with_default_grace(1).await;
+    let key = path("b", "k");
     let unnamed = path("b", "unnamed");
     cache(&world, &key, "10h").await;
     world.put(1, &unnamed, "value").ttl("10h").ok().await;
@@ -148,7 +155,8 @@ async fn a_sole_replica_that_starts_with_a_wrong_clock_waits_for_the_whole_grace
 
 #[tokio::test(start_paused = true)]
 async fn a_sole_replica_waits_again_after_each_jump_of_its_clock() {
-    let (world, key) = (with_default_grace(1).await, path("b", "k"));
+    let world = with_default_grace(1).await;
+    let key = path("b", "k");
     cache(&world, &key, "10h").await;
     for _ in 0..3 {
         world.clock(1).set_ahead(12 * HOUR.as_millis() as i64);

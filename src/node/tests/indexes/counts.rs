@@ -6,7 +6,8 @@ use super::*;
 
 /// Adds up the pages of a query, or without one those of the list.
 async fn count(world: &World, mut list: List, equal: Option<&str>) -> usize {
-    (list.is_count, list.with_values) = (true, false);
+    list.is_count = true;
+    list.with_values = false;
     let mut count = 0;
     loop {
         list.terms = terms(None);

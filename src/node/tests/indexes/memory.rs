@@ -16,7 +16,8 @@ fn many_terms(number: usize) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn a_key_with_more_rows_than_a_batch_holds_is_built_written_found_and_deleted() {
-    let (world, key) = (started(World::new(2)).await, path("b", &long_key(0)));
+    let world = started(World::new(2)).await;
+    let key = path("b", &long_key(0));
     for sibling in 0..18 {
         world.put(1, &key, &many_terms(sibling)).seen_nothing().ok().await;
     }
@@ -41,7 +42,8 @@ async fn rows_wait_for_memory_and_no_write_is_lost() {
     declare(&world, false).await;
     let memory = world.member(1).node.memory();
     let all = memory.rows.try_take(usize::MAX).expect("it is free");
-    let (keys, value) = (Vec::from_iter((0..4).map(|it| path("b", &long_key(it)))), many_terms(0));
+    let keys = Vec::from_iter((0..4).map(|it| path("b", &long_key(it))));
+    let value = many_terms(0);
     let meanwhile = async {
         sleep(Duration::from_millis(500)).await;
         put(&world, "small", json!(-1)).await;
@@ -59,7 +61,8 @@ async fn a_write_with_many_rows_enters_the_log_of_an_exact_bucket_only_with_memo
     patch(&world, json!({"exact": true})).await.expect("it is empty");
     declare(&world, false).await;
     let all = world.member(1).node.memory().writes.try_take(usize::MAX).expect("it is free");
-    let (key, value) = (path("b", &long_key(0)), many_terms(0));
+    let key = path("b", &long_key(0));
+    let value = many_terms(0);
     let meanwhile = async {
         sleep(Duration::from_millis(500)).await;
         put(&world, "small", json!(7)).await;

@@ -26,7 +26,8 @@ async fn damage_during_sweep(world: &mut World, damage: Batch) {
 #[tokio::test(start_paused = true)]
 async fn a_sole_replica_notices_lost_keys_of_other_buckets_during_a_sweep() {
     let world = World::new(1).configure(|it| it.partitions = PartitionCount::new(64).unwrap());
-    let (mut world, mut damage) = (large(world, None).await, Batch::default());
+    let mut world = large(world, None).await;
+    let mut damage = Batch::default();
     let others: Vec<KeyPath> = (0..100).map(|i| path("b2", &i.to_string())).collect();
     write_all(&world, 1, &others, "v").await;
     world.member(1).node.drop_bucket(bucket()).await.unwrap();
@@ -123,7 +124,8 @@ async fn a_second_damaged_file_costs_no_new_record_and_raises_an_alarm_if_it_had
 #[tokio::test(start_paused = true)]
 async fn dropped_records_that_are_back_and_unreadable_put_no_key_into_quarantine() {
     for waits_for_sweep in [false, true] {
-        let (mut world, mut damage) = (large(with_partitions(1_024), None).await, Batch::default());
+        let mut world = large(with_partitions(1_024), None).await;
+        let mut damage = Batch::default();
         for (key, _) in world.member(1).store.entries(Space::Records) {
             damage.put(Space::Records, key, "a pointer into a value file that is gone");
         }
@@ -148,7 +150,8 @@ async fn a_sole_replica_tells_dropped_records_from_new_and_lost_ones() {
 
 #[tokio::test(start_paused = true)]
 async fn a_record_of_a_second_drop_stays_away_if_its_deletion_is_lost_before_the_sweep() {
-    let (mut world, mut damage) = (large(with_partitions(1_024), None).await, Batch::default());
+    let mut world = large(with_partitions(1_024), None).await;
+    let mut damage = Batch::default();
     world.member(1).node.drop_bucket(bucket()).await.unwrap();
     world.put(1, &keys(1)[0], "new").level(Level::All).ok().await;
     let (key, record) = world.member(1).store.entries(Space::Records).remove(0);
@@ -179,7 +182,8 @@ async fn a_damaged_file_costs_no_intact_key_that_was_written_since_a_drop() {
 
 #[tokio::test(start_paused = true)]
 async fn a_former_holder_hands_over_no_dropped_record_that_is_back() {
-    let (mut world, mut damage) = (large(with_partitions(16), None).await, Batch::default());
+    let mut world = large(with_partitions(16), None).await;
+    let mut damage = Batch::default();
     for (key, record) in world.member(1).store.entries(Space::Records) {
         damage.put(Space::Records, key, record);
     }
@@ -198,12 +202,14 @@ async fn a_former_holder_hands_over_no_dropped_record_that_is_back() {
 
 #[tokio::test(start_paused = true)]
 async fn records_that_a_joining_node_loses_leave_no_wrong_tree() {
-    let (mut world, keys) = (large(with_partitions(16), None).await, keys(1_000));
+    let mut world = large(with_partitions(16), None).await;
+    let keys = keys(1_000);
     write_all(&world, 1, &keys, "v").await;
     join_slowly(&mut world).await;
     world.within(30, "it is halfway", |it| it.count(4, Space::Records) > 100).await;
     world.stop(4).await;
-    let (disk, mut damage) = (world.take_disk(4), Batch::default());
+    let disk = world.take_disk(4);
+    let mut damage = Batch::default();
     damage.delete_range(Space::Records, vec![0], vec![0xff]);
     disk.commit(damage, Syncing::Always).await.unwrap();
     world.put_disk(4, disk);
@@ -252,8 +258,8 @@ async fn hinted(world: &mut World, key: &KeyPath, value: &'static str) -> Batch 
     world.crash(3);
     world.settle().await;
     world.put(1, key, value).sloppy().level(Level::All).ok().await;
-    let ((stored_at, hint), mut back) =
-        (world.member(4).store.entries(Space::Hints).remove(0), Batch::default());
+    let (stored_at, hint) = world.member(4).store.entries(Space::Hints).remove(0);
+    let mut back = Batch::default();
     back.put(Space::Hints, stored_at, hint);
     back
 }

@@ -9,7 +9,8 @@ use starling_storage::schema::CopyKeys;
 
 #[tokio::test(start_paused = true)]
 async fn a_bulk_copy_goes_on_within_its_vnode_after_a_restart() {
-    let (mut world, keys) = (large(with_partitions(16), None).await, keys(1_000));
+    let mut world = large(with_partitions(16), None).await;
+    let keys = keys(1_000);
     write_all(&world, 1, &keys, "v").await;
     join_slowly(&mut world).await;
     let cursors = |world: &World| {
@@ -88,7 +89,8 @@ async fn a_bulk_copy_of_records_that_are_merged_stores_its_cursor_too() {
 async fn halfway_mended(bug: Option<PlantedBug>) -> (World, VnodeId, Vec<KeyPath>) {
     let mut world =
         with_partitions(16).configure(|it| it.repair.interval = Duration::from_hours(1));
-    (world.bug, world.acts_large) = (bug, true);
+    world.bug = bug;
+    world.acts_large = true;
     let world = world.started().await;
     let vnode = vnodes(&world, 1)[0];
     let mut keys = keys(2_000);
@@ -164,8 +166,10 @@ async fn an_incomplete_vnode_fetches_only_the_records_that_are_missing_or_outdat
     assert_finds(&[PlantedBug::OnlyKeysCompared], async |bug| {
         let (world, vnode, keys) = halfway_mended(bug).await;
         until_mended(&world, vnode).await;
-        let (node, store) = (&world.member(1).node, &world.member(1).store);
-        let (old, mut damage) = (store.entries(Space::Records), Batch::default());
+        let node = &world.member(1).node;
+        let store = &world.member(1).store;
+        let old = store.entries(Space::Records);
+        let mut damage = Batch::default();
         world.put(1, &keys[40], "new").level(Level::All).ok().await;
         let whole = store.entries(Space::Records);
         // The digests stay as they are, so they vouch for these records.
@@ -201,7 +205,8 @@ fn exact_rows(world: &World, i: usize) -> Vec<(Bytes, Bytes)> {
 /// Node 3 has an outdated state of an exact bucket, and has copied about two thirds of the present one.
 async fn halfway_copied(bug: Option<PlantedBug>) -> World {
     let mut world = World::new(3);
-    (world.bug, world.acts_large) = (bug, true);
+    world.bug = bug;
+    world.acts_large = true;
     let mut world = world.started().await;
     let patch = BucketPatch { exact: Some(Some(true)), ..BucketPatch::default() };
     world.member(1).node.patch_bucket(bucket(), patch).await.unwrap();

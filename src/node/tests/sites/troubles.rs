@@ -164,7 +164,8 @@ async fn the_main_site_warns_when_its_standby_does_not_pull() {
     share(&fra, &nyc).await;
     internet.cut("fra").await;
     sleep(Duration::from_secs(65)).await;
-    let (own, reverse) = (pull(&fra), pull(&fra).reverse.unwrap());
+    let own = pull(&fra);
+    let reverse = pull(&fra).reverse.unwrap();
     assert_eq!((own.state, reverse.state), (PullState::Following, Some(PullState::Failing)));
     assert!(verdict(&fra).await.contains("Site nyc lacks the last"), "{}", verdict(&fra).await);
     internet.connect("fra", &fra);
@@ -202,7 +203,8 @@ async fn rejoin(site: &World) {
 async fn a_rejoin_keeps_a_write_that_was_never_pulled_although_all_clocks_jumped() {
     let (internet, fra, mut nyc) = two_sites(1).await;
     share(&fra, &nyc).await;
-    let (copy, unpulled) = (snapshot(&nyc), &keys(1)[0]);
+    let copy = snapshot(&nyc);
+    let unpulled = &keys(1)[0];
     roll_back(&internet, &fra, &mut nyc, copy).await;
     nyc.put(1, unpulled, "v").ok().await;
     [&fra, &nyc].iter().for_each(|site| site.clock(1).set_ahead(2 * DAY_MS));
@@ -351,7 +353,8 @@ async fn two_restored_sites_of_three_bring_no_purged_key_back() {
 #[tokio::test(start_paused = true)]
 async fn an_edit_after_a_rollback_stays_without_the_purged_document() {
     let (internet, fra, mut nyc) = two_sites(1).await;
-    let (deleted, kept) = (key(), &keys(1)[0]);
+    let deleted = key();
+    let kept = &keys(1)[0];
     for site in [&fra, &nyc] {
         patch(site, json!({"documents": true})).await.unwrap();
     }
@@ -379,7 +382,8 @@ async fn an_edit_after_a_rollback_stays_without_the_purged_document() {
 async fn newer_snapshots_that_are_restored_after_a_rejoin_keep_their_unpulled_writes() {
     let (internet, fra, mut nyc) = two_sites(1).await;
     share(&fra, &nyc).await;
-    let (older, unpulled) = (snapshot(&nyc), &keys(1)[0]);
+    let older = snapshot(&nyc);
+    let unpulled = &keys(1)[0];
     nyc.put(1, &key(), "pulled").ok().await;
     caught_up(&fra).await;
     internet.cut("nyc").await;

@@ -81,7 +81,8 @@ async fn copied_before_a_fence(world: &mut World, key: &KeyPath) -> MemoryStore 
 #[tokio::test(start_paused = true)]
 async fn a_purge_that_has_only_begun_costs_a_restored_disk_no_write_and_ends() {
     assert_finds(&[PlantedBug::DeletedAfterAnswer], async |bug| {
-        let (mut world, key) = (World::new(3), path("b", "k"));
+        let mut world = World::new(3);
+        let key = path("b", "k");
         world.bug = bug;
         let mut world = world.started().await;
         let copy = copied_before_a_fence(&mut world, &key).await;
@@ -104,10 +105,12 @@ async fn a_purge_that_has_only_begun_costs_a_restored_disk_no_write_and_ends() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restored_disk_raises_an_alarm_if_a_replica_does_not_know_how_a_purge_ended() {
-    let (mut world, key) = (World::new(3).started().await, path("b", "k"));
+    let mut world = World::new(3).started().await;
+    let key = path("b", "k");
     let copy = copied_before_a_fence(&mut world, &key).await;
     // A replica that receives a vnode takes its purge numbers like this.
-    let (vnodes, vnode) = (&world.member(2).node.replica.vnodes, world.state(2).vnode_of(&key));
+    let vnodes = &world.member(2).node.replica.vnodes;
+    let vnode = world.state(2).vnode_of(&key);
     vnodes
         .take_purge(
             &world.member(2).node.layout.get().unwrap(),
@@ -126,7 +129,8 @@ async fn a_restored_disk_raises_an_alarm_if_a_replica_does_not_know_how_a_purge_
 /// Stops a node, and returns a copy of its disk. The original loses these spaces, so that it can't deliver their writes.
 async fn sole_copy(world: &mut World, i: usize, spaces: &[Space]) -> MemoryStore {
     world.stop(i).await;
-    let (disk, mut forgetting) = (world.take_disk(i), Batch::default());
+    let disk = world.take_disk(i);
+    let mut forgetting = Batch::default();
     let copy = disk.crash();
     for space in spaces {
         disk.entries(*space).into_iter().for_each(|(key, _)| forgetting.delete(*space, key));
@@ -244,7 +248,8 @@ async fn a_copy_is_not_marked_as_behind_without_the_note_of_its_state() {
     world.stop(1).await;
     world.start(&[1]).await;
     world.settle().await;
-    let (member, from) = (world.member(1), world.member(2).node.runtime.settings.id.clone());
+    let member = world.member(1);
+    let from = world.member(2).node.runtime.settings.id.clone();
     let mark = Mark { start: member.node.runtime.opened.boot.this, position: 0 };
     member.store.fail_next_commit(CommitFault::NotApplied);
     member.node.greetings.past.hear(&from, Opinion { mark, is_lacking: true }, false).await;

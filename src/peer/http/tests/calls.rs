@@ -15,7 +15,8 @@ use crate::{CallError, Condition, Lane, NotSentReason, Transport};
 
 #[tokio::test]
 async fn requests_are_answered_on_every_lane() {
-    let (node, transport) = (Node::new(), transport());
+    let node = Node::new();
+    let transport = transport();
     for lane in Lane::ALL {
         for request in [Bytes::new(), Bytes::from_static(b"hello")] {
             let deadline = Instant::now() + LONG;
@@ -33,7 +34,8 @@ async fn requests_are_answered_on_every_lane() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_thousand_concurrent_calls_each_get_their_own_response() {
-    let (node, transport) = (Node::new(), transport());
+    let node = Node::new();
+    let transport = transport();
     let requests: Vec<_> = (0..10_000_u32).map(|n| Bytes::from(n.to_string())).collect();
     let calls = requests.iter().map(|request| spawned(&transport, &node.address, request.clone()));
     let answers = join_all(calls).await;
@@ -44,7 +46,8 @@ async fn ten_thousand_concurrent_calls_each_get_their_own_response() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_frames_go_both_ways_beside_small_ones() {
-    let (node, transport) = (Node::new(), transport());
+    let node = Node::new();
+    let transport = transport();
     let large: Bytes = (0..8_u32 << 20).map(|n| (n % 251) as u8).collect();
     let calls = (0..40).map(|n| {
         let request = if n % 10 == 0 { large.clone() } else { Bytes::from(vec![n; 10]) };
@@ -57,7 +60,8 @@ async fn large_frames_go_both_ways_beside_small_ones() {
 #[tokio::test]
 async fn large_responses_are_not_read_far_ahead_of_their_callers() {
     const BYTES: usize = 100_000;
-    let (node, transport) = (Node::new(), transport());
+    let node = Node::new();
+    let transport = transport();
     let calls = (0..50).map(|_| call(&transport, &node.address, vec![0; BYTES]));
     let mut calls: FuturesUnordered<_> = calls.collect();
     let mut taken = 0;
@@ -70,7 +74,8 @@ async fn large_responses_are_not_read_far_ahead_of_their_callers() {
 
 #[tokio::test]
 async fn messages_sent_before_the_first_connection_arrive() {
-    let (node, transport) = (Node::new(), transport());
+    let node = Node::new();
+    let transport = transport();
     for message in [&b"1"[..], b"2"] {
         transport.send(&node.address, Lane::Control, written(message));
     }
@@ -81,7 +86,8 @@ async fn messages_sent_before_the_first_connection_arrive() {
 
 #[tokio::test]
 async fn a_call_ends_by_its_deadline_and_its_late_answer_is_dropped() {
-    let (node, transport) = (Node::new(), transport());
+    let node = Node::new();
+    let transport = transport();
     let deadline = Instant::now() + Duration::from_millis(200);
     let late = transport.call(&node.address, Lane::Data, written(HELD), deadline);
     assert_eq!(late.await, Err(CallError::TimedOut));
@@ -95,14 +101,16 @@ async fn a_call_ends_by_its_deadline_and_its_late_answer_is_dropped() {
 
 #[tokio::test]
 async fn a_call_whose_deadline_has_passed_is_not_sent() {
-    let (node, transport) = (Node::new(), transport());
+    let node = Node::new();
+    let transport = transport();
     let passed = transport.call(&node.address, Lane::Data, written(Bytes::new()), Instant::now());
     assert_eq!(passed.await, Err(CallError::NotSent(NotSentReason::DeadlinePassed)));
 }
 
 #[tokio::test]
 async fn a_dropped_call_disturbs_no_other_and_its_handler_runs_on() {
-    let (node, transport) = (Node::new(), transport());
+    let node = Node::new();
+    let transport = transport();
     let dropped = spawned(&transport, &node.address, HELD);
     let kept = spawned(&transport, &node.address, HELD);
     assert_eq!((node.event().await, node.event().await), (Event::Begun, Event::Begun));
@@ -116,7 +124,8 @@ async fn a_dropped_call_disturbs_no_other_and_its_handler_runs_on() {
 
 #[tokio::test]
 async fn a_handler_runs_to_its_end_though_the_caller_is_gone() {
-    let (node, transport) = (Node::new(), transport());
+    let node = Node::new();
+    let transport = transport();
     let caller = spawned(&transport, &node.address, HELD);
     assert_eq!(node.event().await, Event::Begun);
     drop(transport);
@@ -128,7 +137,8 @@ async fn a_handler_runs_to_its_end_though_the_caller_is_gone() {
 
 #[tokio::test]
 async fn a_handler_that_panics_harms_only_its_caller() {
-    let (node, transport) = (Node::new(), transport());
+    let node = Node::new();
+    let transport = transport();
     let deadline = Instant::now() + Duration::from_millis(100);
     let unlucky = transport.call(&node.address, Lane::Data, written(PANIC), deadline);
     assert_eq!(unlucky.await, Err(CallError::TimedOut));
@@ -149,7 +159,8 @@ async fn a_request_larger_than_a_frame_is_not_sent() {
 #[tokio::test]
 async fn a_connection_with_all_handlers_busy_is_read_again_when_one_is_free() {
     let options = HttpOptions { max_handlers: 2, ..HttpOptions::default() };
-    let (node, transport) = (Node::with(options), transport());
+    let node = Node::with(options);
+    let transport = transport();
     let held: Vec<_> = (0..2).map(|_| spawned(&transport, &node.address, HELD)).collect();
     assert_eq!((node.event().await, node.event().await), (Event::Begun, Event::Begun));
     let waiting = spawned(&transport, &node.address, "waiting");
@@ -161,7 +172,8 @@ async fn a_connection_with_all_handlers_busy_is_read_again_when_one_is_free() {
 
 #[tokio::test]
 async fn shutdown_finishes_requests_in_progress() {
-    let (node, transport) = (Node::new(), transport());
+    let node = Node::new();
+    let transport = transport();
     let begun = spawned(&transport, &node.address, HELD);
     assert_eq!(node.event().await, Event::Begun);
     let echo = Arc::clone(&node.echo);
@@ -175,7 +187,8 @@ async fn shutdown_finishes_requests_in_progress() {
 
 #[tokio::test]
 async fn shutdown_waits_no_longer_than_its_timeout() {
-    let (node, transport) = (Node::new(), transport());
+    let node = Node::new();
+    let transport = transport();
     let begun = spawned(&transport, &node.address, HELD);
     assert_eq!(node.event().await, Event::Begun);
     node.server.shutdown(Duration::from_millis(20)).await;

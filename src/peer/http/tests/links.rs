@@ -18,10 +18,12 @@ async fn deserted() -> PeerAddress {
 
 #[tokio::test]
 async fn a_server_that_dies_breaks_its_calls_and_is_found_again() {
-    let (node, transport) = (Node::new(), transport());
+    let node = Node::new();
+    let transport = transport();
     let caught = spawned(&transport, &node.address, HELD);
     assert_eq!(node.event().await, Event::Begun);
-    let (socket, address) = (node.socket, node.address.clone());
+    let socket = node.socket;
+    let address = node.address.clone();
     drop(node);
     let broken = Err(CallError::Broken(BreakReason::Closed));
     assert_eq!(caught.await.expect("no panic"), broken);
@@ -59,7 +61,8 @@ async fn a_refused_connection_opens_the_breaker_and_a_probe_closes_it() {
 
 #[tokio::test]
 async fn a_port_without_a_peer_behind_it_is_unreachable() {
-    let (mute, transport) = (Mute::new().await, transport());
+    let mute = Mute::new().await;
+    let transport = transport();
     let refused = spawned(&transport, &mute.address, "x");
     let (stream, _) = mute.listener.accept().await.expect("a connection");
     drop(stream);
@@ -108,7 +111,8 @@ async fn a_peer_stays_stalled_until_its_silent_connection_is_replaced() {
 
 #[tokio::test]
 async fn an_abandoned_call_still_counts_towards_a_stall() {
-    let (mute, transport) = (Mute::new().await, transport());
+    let mute = Mute::new().await;
+    let transport = transport();
     let given_up = spawned(&transport, &mute.address, "x");
     let _stream = mute.accept().await;
     eventually("sent", || transport.statistics()[0].bytes_sent > 0).await;
@@ -138,7 +142,8 @@ async fn a_slow_handler_is_not_a_stalled_peer() {
 
 #[tokio::test]
 async fn queued_calls_fail_as_not_sent_when_the_connection_breaks() {
-    let (mute, transport) = (Mute::new().await, transport());
+    let mute = Mute::new().await;
+    let transport = transport();
     let large = Bytes::from(vec![0; 16 << 20]);
     let written = spawned(&transport, &mute.address, large.clone());
     let stream = mute.accept().await;
@@ -169,7 +174,8 @@ async fn queued_calls_fail_as_not_sent_when_the_connection_breaks() {
 
 #[tokio::test]
 async fn a_shut_down_transport_breaks_its_calls_and_sends_no_more() {
-    let (node, transport) = (Node::new(), transport());
+    let node = Node::new();
+    let transport = transport();
     let caught = spawned(&transport, &node.address, HELD);
     assert_eq!(node.event().await, Event::Begun);
     transport.shutdown();

@@ -68,8 +68,10 @@ async fn reaches(transport: &HttpTransport, to: &PeerAddress) {
 
 #[tokio::test]
 async fn a_look_up_does_not_count_against_the_connect_timeout() {
-    let ((mut resolver, names), node) = (Resolver::new(), Node::new());
-    let (transport, address) = (transport(names), named(node.socket.port()));
+    let (mut resolver, names) = Resolver::new();
+    let node = Node::new();
+    let transport = transport(names);
+    let address = named(node.socket.port());
     let unresolved = Err(CallError::NotSent(NotSentReason::Unresolved));
     for attempt in 0..3 {
         assert_eq!(call(&transport, &address, "x").await, unresolved, "attempt {attempt}");
@@ -81,7 +83,9 @@ async fn a_look_up_does_not_count_against_the_connect_timeout() {
 
 #[tokio::test]
 async fn concurrent_callers_share_one_look_up() {
-    let ((mut resolver, names), first, second) = (Resolver::new(), Node::new(), Node::new());
+    let (mut resolver, names) = Resolver::new();
+    let first = Node::new();
+    let second = Node::new();
     let transport = transport(names);
     let peers = [named(first.socket.port()), named(second.socket.port())];
     for peer in &peers {
@@ -97,8 +101,10 @@ async fn concurrent_callers_share_one_look_up() {
 
 #[tokio::test]
 async fn a_name_that_is_not_found_is_looked_up_again() {
-    let ((mut resolver, names), node) = (Resolver::new(), Node::new());
-    let (transport, address) = (transport(names), named(node.socket.port()));
+    let (mut resolver, names) = Resolver::new();
+    let node = Node::new();
+    let transport = transport(names);
+    let address = named(node.socket.port());
     let (answers, _) = blocking::channel();
     let lost = std::mem::replace(&mut resolver.answers, answers);
     let first = spawned(&transport, &address, "x");
@@ -129,8 +135,10 @@ async fn an_address_that_is_silent_does_not_hide_the_next_one() {
 
 #[tokio::test]
 async fn a_known_peer_is_connected_to_while_its_name_is_looked_up() {
-    let ((mut resolver, names), node) = (Resolver::new(), Node::new());
-    let (transport, address) = (transport(names), named(node.socket.port()));
+    let (mut resolver, names) = Resolver::new();
+    let node = Node::new();
+    let transport = transport(names);
+    let address = named(node.socket.port());
     resolver.answer(HOME);
     reaches(&transport, &address).await;
     resolver.asked().await;
@@ -146,9 +154,11 @@ async fn a_known_peer_is_connected_to_while_its_name_is_looked_up() {
 
 #[tokio::test]
 async fn a_moved_peer_is_followed_even_if_its_old_address_responds() {
-    let ((mut resolver, names), node) = (Resolver::new(), Node::new());
+    let (mut resolver, names) = Resolver::new();
+    let node = Node::new();
     let port = node.socket.port();
-    let (transport, address) = (transport(names), named(port));
+    let transport = transport(names);
+    let address = named(port);
     let moved = Node::on(SocketAddr::new(ELSEWHERE, port), HttpOptions::default());
     let moved = moved.expect("the port is free on both loopback addresses");
     resolver.answer(HOME);
@@ -182,7 +192,8 @@ async fn a_moved_peer_is_followed_after_failed_look_ups() {
             found.map(|address| vec![address]).ok_or_else(|| io::ErrorKind::NotFound.into())
         }
     });
-    let (transport, address) = (transport(names), named(port));
+    let transport = transport(names);
+    let address = named(port);
     reaches(&transport, &address).await;
     *leads_to.lock() = None;
     let stranger = restarted(node).await;

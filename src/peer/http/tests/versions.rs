@@ -35,7 +35,8 @@ async fn an_incompatible_peer_is_still_known_to_be_alive() {
     let refused = call(&transport, &node.address, "x").await;
     assert_eq!(refused, Err(CallError::NotSent(NotSentReason::NoCommonVersion)));
     assert_eq!(transport.condition(&node.address), Condition::Foreign);
-    let (socket, address) = (node.socket, node.address.clone());
+    let socket = node.socket;
+    let address = node.address.clone();
     drop(node);
     let mut upgraded = None;
     eventually("the port is free", || {

@@ -73,7 +73,8 @@ proptest! {
         let mut bytes = record.to_stored_bytes().to_vec();
         let at = at.index(bytes.len());
         bytes[at] ^= flip;
-        let (read, summed) = (Record::from_stored_bytes(bytes.clone().into()), Summary::from_stored_bytes(&bytes));
+        let read = Record::from_stored_bytes(bytes.clone().into());
+        let summed = Summary::from_stored_bytes(&bytes);
         assert_eq!(read, Err(DecodeError::Checksum));
         assert_eq!(summed, Err(DecodeError::Checksum));
     }
@@ -143,7 +144,8 @@ fn a_record_is_stored_in_the_oldest_format_that_can_hold_it() {
     let mut record = Record::absent();
     put(&mut record, &Context::new(), 1, "value", 0);
     assert_eq!(record.to_stored_bytes()[0], FORMAT);
-    let (content, expires_ms) = (value("soon gone"), 1);
+    let content = value("soon gone");
+    let expires_ms = 1;
     let new = New { expires_ms, ..New::from(content) };
     record.update(&Context::new(), new, HlcStamp::default(), actor(2), 0);
     assert_eq!(record.to_stored_bytes()[0], 2, "release 0.2.0 reads it");

@@ -107,7 +107,8 @@ fn decode_group(
     runs: &mut SmallVec<Run, 3>,
 ) -> Result<(), Malformed> {
     let entry_and_flag = reader.varint()?;
-    let (entry, has_singles) = (entry_and_flag >> 1, entry_and_flag & 1 == 1);
+    let entry = entry_and_flag >> 1;
+    let has_singles = entry_and_flag & 1 == 1;
     match entry {
         0 if !has_singles => return Err(Malformed::NotCanonical),
         0 => {}

@@ -63,7 +63,8 @@ fn any_step() -> impl Strategy<Value = Step> {
 proptest! {
     #[test]
     fn a_context_is_a_set_of_dots(steps in vec(any_step(), 0..30)) {
-        let (mut context, mut set) = (Context::new(), Set::new());
+        let mut context = Context::new();
+        let mut set = Set::new();
         for step in steps {
             match step {
                 Step::Insert(dot) => assert_eq!(context.insert(dot), set.insert(dot)),
@@ -85,15 +86,18 @@ proptest! {
 
     #[test]
     fn covers_is_the_superset_relation(ours in any_dots(), theirs in any_dots()) {
-        let (a, b): (Context, Context) = (ours.iter().copied().collect(), theirs.iter().copied().collect());
-        let (ours, theirs): (Set, Set) = (ours.into_iter().collect(), theirs.into_iter().collect());
+        let a: Context = ours.iter().copied().collect();
+        let b: Context = theirs.iter().copied().collect();
+        let ours: Set = ours.into_iter().collect();
+        let theirs: Set = theirs.into_iter().collect();
         assert_eq!(a.covers(&b), ours.is_superset(&theirs));
         assert!(a.covers(&a) && a.covers(&Context::empty()));
     }
 
     #[test]
     fn equal_contexts_and_only_those_have_equal_bytes(ours in any_dots(), theirs in any_dots()) {
-        let (a, b): (Context, Context) = (ours.into_iter().collect(), theirs.into_iter().collect());
+        let a: Context = ours.into_iter().collect();
+        let b: Context = theirs.into_iter().collect();
         assert_eq!(a.to_bytes() == b.to_bytes(), a == b);
         assert_eq!(a.to_bytes().len(), a.encoded_len());
         assert_eq!(Context::from_bytes(&a.to_bytes()), Ok(a));

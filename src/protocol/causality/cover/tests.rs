@@ -44,7 +44,8 @@ proptest! {
     fn a_cover_after_a_write_excludes_unseen_survivors(
         records in histories(2), token_of in 0usize..2, others in vec(any::<bool>(), 3),
     ) {
-        let (mut record, stale) = (records[0].clone(), &records[token_of]);
+        let mut record = records[0].clone();
+        let stale = &records[token_of];
         let seen: Context = stale.dots().zip(others.iter().cycle())
             .filter_map(|(dot, chosen)| chosen.then_some(dot)).collect();
         let replaced = seen.intersect(record.dots());

@@ -29,7 +29,8 @@ proptest! {
 
     #[test]
     fn the_summary_of_a_merge_is_the_merge_of_the_summaries(records in histories(2)) {
-        let (a, b) = (&records[0], &records[1]);
+        let a = &records[0];
+        let b = &records[1];
         let mut summary = Summary::from(a);
         let merge = summary.merge(&Summary::from(b));
         let both = merged(a, b);
@@ -42,7 +43,8 @@ proptest! {
 
     #[test]
     fn digests_are_equal_exactly_if_records_are(records in histories(2)) {
-        let (a, b) = (&records[0], &records[1]);
+        let a = &records[0];
+        let b = &records[1];
         assert_eq!(a.digest() == b.digest(), a == b);
         let same_versions = a.dots().eq(b.dots());
         assert_eq!(a.etag_set() == b.etag_set(), same_versions);
@@ -82,7 +84,8 @@ fn delete(record: &mut Record, by: u64) {
 
 #[test]
 fn one_dot_with_two_checksums_is_an_alarm_and_both_sides_keep_the_same() {
-    let (mut a, mut b) = (holding(1, 1, "a", 5), holding(1, 1, "b", 5));
+    let mut a = holding(1, 1, "a", 5);
+    let mut b = holding(1, 1, "b", 5);
     let greater = if value("a").checksum() > value("b").checksum() { a.clone() } else { b.clone() };
     let before = a.clone();
     let into_a = a.merge(&b);
@@ -94,7 +97,8 @@ fn one_dot_with_two_checksums_is_an_alarm_and_both_sides_keep_the_same() {
 
 #[test]
 fn one_dot_with_two_stamps_is_an_alarm_too() {
-    let (mut a, mut b) = (holding(1, 1, "same", 5), holding(1, 1, "same", 6));
+    let mut a = holding(1, 1, "same", 5);
+    let mut b = holding(1, 1, "same", 6);
     assert_ne!(a.digest(), b.digest());
     let before = a.clone();
     assert_eq!(a.merge(&b).alarms, [dot(1, 1)]);
@@ -161,13 +165,15 @@ fn a_freed_value_wins_over_its_bytes_without_an_alarm_and_hides_no_rival() {
     use starling_types::HlcStamp;
 
     let expiring = |by: u64, expires_ms: u64| {
-        let (mut record, new) = (Record::absent(), New { expires_ms, ..super::value("v").into() });
+        let mut record = Record::absent();
+        let new = New { expires_ms, ..super::value("v").into() };
         record.update(&Context::new(), new, HlcStamp::new(by, 0), super::actor(by), 0);
         record
     };
     // The expiry is part of the checksum, so this covers both orders of the checksums.
     for expires_ms in 10..40 {
-        let (value, rival) = (expiring(1, expires_ms), expiring(2, 0));
+        let value = expiring(1, expires_ms);
+        let rival = expiring(2, 0);
         let freed = value.freed();
         assert_eq!((freed.value_bytes(), &freed), (0, &*value.at(expires_ms)));
         assert_eq!(freed.freed(), freed);

@@ -40,7 +40,8 @@ enum Step {
 }
 
 fn any_step() -> impl Strategy<Value = Step> {
-    let (replica, client) = (|| 0..REPLICAS, || 0..CLIENTS);
+    let replica = || 0..REPLICAS;
+    let client = || 0..CLIENTS;
     prop_oneof![
         2 => (client(), replica()).prop_map(|(client, skips)| Step::Read { client, skips }),
         1 => (client(), replica(), any::<usize>())

@@ -96,7 +96,8 @@ fn run(world: &mut World, step: &Step) {
 }
 
 fn read_version(world: &mut World, at: usize, nth: usize) {
-    let (history, copy) = (&world.history, &world.replicas[at].copy);
+    let history = &world.history;
+    let copy = &world.replicas[at].copy;
     let survivors: Vec<usize> = history.survivors(&copy.known).into_iter().collect();
     if survivors.is_empty() {
         return;
@@ -121,7 +122,8 @@ fn write_with_token(world: &mut World, at: usize, token: usize, deletes: bool) {
     };
     let replaced = token.intersect(world.replicas[at].copy.record.dots());
     let own = world.mint(at, (token.clone(), seen.clone()), deletes);
-    let (history, copy) = (&world.history, &world.replicas[at].copy);
+    let history = &world.history;
+    let copy = &world.replicas[at].copy;
     let room = TokenRoom::default();
     let cover = token_cover_after_write(&copy.record, &token, &replaced, own, room);
     let is_unseen = |event: &usize| !seen.contains(event) && history.get(*event).dot != own;

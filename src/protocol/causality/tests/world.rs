@@ -58,13 +58,16 @@ impl World {
 
     pub(super) fn retire(&mut self, at: usize) {
         let replica = &mut self.replicas[at];
-        (replica.actor, replica.floor) = (actor(self.actors), 0);
+        replica.actor = actor(self.actors);
+        replica.floor = 0;
         self.actors += 1;
     }
 
     pub(super) fn mint(&mut self, at: usize, seen: (Context, Events), deletes: bool) -> Dot {
         let Replica { copy: Copy { record, known }, actor, floor } = &mut self.replicas[at];
-        let (actor, floor, (seen, seen_events)) = (*actor, *floor, seen);
+        let actor = *actor;
+        let floor = *floor;
+        let (seen, seen_events) = seen;
         assert!(
             !record.context().lacks_history_of(actor, floor, &seen),
             "an honest history has no gap"
@@ -123,7 +126,8 @@ impl World {
 
     /// Asserts that merging the replicas in either order gives the model's record.
     pub(super) fn check_convergence(&self) {
-        let (mut forwards, mut backwards) = (Copy::default(), Copy::default());
+        let mut forwards = Copy::default();
+        let mut backwards = Copy::default();
         self.replicas.iter().for_each(|replica| forwards.merge(&replica.copy));
         self.replicas.iter().rev().for_each(|replica| backwards.merge(&replica.copy));
         forwards.check(&self.history);

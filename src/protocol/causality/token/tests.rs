@@ -24,7 +24,8 @@ proptest! {
     #[test]
     fn a_sealed_context_round_trips(dots in vec((any::<u64>(), 1u64..1_000), 0..40)) {
         let context: Context = dots.into_iter().map(|(actor, n)| dot(actor, n)).collect();
-        let (path, key) = (path("b", b"k"), cluster_key(1));
+        let path = path("b", b"k");
+        let key = cluster_key(1);
         let token = ContextToken::seal(&context, &path, &key);
         assert!((16..=MAX_TOKEN_CHARS).contains(&token.len()));
         assert_eq!(ContextToken::open(&token, &path, &key), Ok(context));
@@ -32,7 +33,8 @@ proptest! {
 
     #[test]
     fn an_altered_token_is_rejected(at in any::<proptest::sample::Index>(), new in any::<char>()) {
-        let (path, key) = (path("b", b"k"), cluster_key(1));
+        let path = path("b", b"k");
+        let key = cluster_key(1);
         let context: Context = [dot(1, 3), dot(2, 1)].into_iter().collect();
         let token = ContextToken::seal(&context, &path, &key);
         let at = at.index(token.len());
@@ -51,7 +53,8 @@ proptest! {
 
 #[test]
 fn an_empty_context_has_a_token() {
-    let (path, key) = (path("b", b"k"), cluster_key(1));
+    let path = path("b", b"k");
+    let key = cluster_key(1);
     let token = ContextToken::seal(&Context::empty(), &path, &key);
     assert_eq!(token.len(), 24);
     assert_eq!(ContextToken::open(&token, &path, &key), Ok(Context::empty()));
@@ -92,7 +95,8 @@ fn versions_lengths_and_encodings_are_checked() {
 
 #[test]
 fn an_oversized_context_is_truncated() {
-    let (path, key) = (path("b", b"k"), cluster_key(1));
+    let path = path("b", b"k");
+    let key = cluster_key(1);
     let context: Context = (0..5_000).map(|actor| dot(actor, 9)).collect();
     let token = ContextToken::seal(&context, &path, &key);
     assert!(token.len() <= MAX_TOKEN_CHARS && token.len() > MAX_TOKEN_CHARS - 40);
@@ -103,7 +107,8 @@ fn an_oversized_context_is_truncated() {
 #[test]
 fn rotating_the_signing_key_keeps_old_tokens_valid() {
     let path = path("b", b"k");
-    let (old, new) = (TokenKey::from_secret(b"old"), TokenKey::from_secret(b"new"));
+    let old = TokenKey::from_secret(b"old");
+    let new = TokenKey::from_secret(b"new");
     let of_both = new.clone().or(old.clone());
     let opens = |token: &str, key: &TokenKey| ContextToken::open(token, &path, key).is_ok();
     let before = ContextToken::seal(&Context::new(), &path, &old);

@@ -21,7 +21,8 @@ fn with_properties(bucket: &Bucket, properties: Option<BucketProperties>) -> Cha
 
 /// One of the updates of a cluster state. It may not fit the state.
 fn updated(state: &ClusterState, kind: u8, number: u16) -> Result<ClusterState, ChangeError> {
-    let (bucket, own) = (&bucket(number % 5), BucketProperties::default());
+    let bucket = &bucket(number % 5);
+    let own = BucketProperties::default();
     match kind {
         0 => with_ttl(
             state,
@@ -109,7 +110,8 @@ fn the_delta_of_one_more_bucket_does_not_grow_with_the_buckets() {
     let mut last = first();
     let mut sizes = Vec::new();
     for number in 1_000..1_300 {
-        let (name, ttl) = (bucket(number), "1h".parse().ok());
+        let name = bucket(number);
+        let ttl = "1h".parse().ok();
         let next = with_ttl(
             &last.state,
             &with_properties(&name, Some(BucketProperties::default())),

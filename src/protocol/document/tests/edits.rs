@@ -193,7 +193,8 @@ fn objects_are_counted_outside_arrays_and_in_each_element() {
             Vec::from_iter((1..objects).map(|at| format!(r#""{at}":{{}}"#))).join(",")
         )
     };
-    let (full, beyond) = (tree(MOST_OBJECTS), tree(MOST_OBJECTS + 1));
+    let full = tree(MOST_OBJECTS);
+    let beyond = tree(MOST_OBJECTS + 1);
     let too_many = DocumentError::TooLarge(DocumentLimit::Objects);
     assert_eq!(check_document(full.as_bytes(), usize::MAX), Ok(()));
     assert_eq!(check_document(beyond.as_bytes(), usize::MAX), Err(too_many.clone()));

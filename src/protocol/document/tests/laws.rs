@@ -93,7 +93,9 @@ fn naive(history: &[Done], known: &BTreeSet<usize>) -> (Option<i64>, Vec<u64>) {
             .iter()
             .any(|it| history[*it].name == history[at].name && (*it > at || is_removed(*it)))
     };
-    let (mut base, mut sum, mut elements) = (None, None::<i64>, BTreeMap::new());
+    let mut base = None;
+    let mut sum = None::<i64>;
+    let mut elements = BTreeMap::new();
     for at in known.iter().copied().filter(|at| !is_removed(*at)) {
         match history[at].deed {
             Deed::Increment(by) => *sum.get_or_insert(0) += if is_repeated(at) { 0 } else { by },
@@ -152,7 +154,8 @@ proptest! {
     fn every_replica_shows_what_a_naive_history_gives(
         steps in vec((0..3_usize, 0..7_usize, any_deed(), any::<u8>()), 1..60),
     ) {
-        let (mut all, mut known) = (replicas::<3>(), [const { BTreeSet::<usize>::new() }; 3]);
+        let mut all = replicas::<3>();
+        let mut known = [const { BTreeSet::<usize>::new() }; 3];
         let mut history: Vec<Done> = Vec::new();
         for (number, (at, from, deed, dice)) in steps.into_iter().enumerate() {
             if let Some(other) = all.get(from).cloned() {

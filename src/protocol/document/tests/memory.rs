@@ -26,7 +26,8 @@ fn the_estimates_cover_documents_of_every_shape() {
         let operation = if value.starts_with('[') { "add" } else { "set" };
         sources.push((WriteKind::Edit, format!(r#"{{"{operation}":{{"/a":{value}}}}}"#)));
         for (kind, source) in sources {
-            let ([mut a], start) = (replicas(), &source[..30]);
+            let [mut a] = replicas();
+            let start = &source[..30];
             let for_source = memory_for_source(source.as_bytes());
             let write = |a: &mut TestReplica| {
                 peak_bytes(|| {

@@ -20,7 +20,8 @@ fn merged(common: &str, first: DocumentWrite, second: DocumentWrite) -> String {
 
 #[test]
 fn concurrent_writes_merge_as_the_manual_says() {
-    let (add_x, remove_x) = (r#"{"add": {"/s": ["x"]}}"#, r#"{"remove": {"/s": ["x"]}}"#);
+    let add_x = r#"{"add": {"/s": ["x"]}}"#;
+    let remove_x = r#"{"remove": {"/s": ["x"]}}"#;
     for (common, first, second, expected) in [
         (r#"{"n":100}"#, plus(1), plus(2), r#"{"n":103}"#),
         (r#"{"s":["x"]}"#, edit(add_x), edit(remove_x), r#"{"s":["x"]}"#),
@@ -205,7 +206,8 @@ fn a_write_after_a_purge_is_not_seen_by_an_older_state() {
 fn a_context_matches_only_the_document_that_was_read() {
     let [mut a, mut b] = replicas();
     b.take(a.write(parsed(WriteKind::Whole, r#"{"n": 7}"#, "1s")));
-    let (seven, ten) = (a.record.context().clone(), a.write(plus(3)).record.context().clone());
+    let seven = a.record.context().clone();
+    let ten = a.write(plus(3)).record.context().clone();
     assert!(context_holds(&b.record, &seven, 1_000) && context_holds(&a.record, &ten, 1_000));
     assert!(!context_holds(&a.record, &seven, 1_000), "it has changed");
     assert!(!context_holds(&b.record, &ten, 1_000), "3 are still to arrive");

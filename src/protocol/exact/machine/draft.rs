@@ -67,7 +67,9 @@ impl<'a> Draft<'a> {
         operations: Vec<KeyOperation>,
     ) -> Result<TransactionEnd, TransactionEnd> {
         let mut results = Vec::with_capacity(operations.len());
-        let (mut counted, mut refused, mut memory) = (Vec::new(), Vec::new(), 0);
+        let mut counted = Vec::new();
+        let mut refused = Vec::new();
+        let mut memory = 0;
         for (place, operation) in (0..).zip(operations) {
             let before = self.machine.key(&operation.key);
             match self.perform(place, operation) {

@@ -55,7 +55,8 @@ impl NewPositions {
         values: impl Iterator<Item = (&'a Key, Option<&'a Value>)>,
         indexes: &[&DeclaredIndex],
     ) -> Self {
-        let (mut new, definitions) = (Self::default(), indexes.iter().map(|it| &it.definition));
+        let mut new = Self::default();
+        let definitions = indexes.iter().map(|it| &it.definition);
         let definitions: Vec<_> = definitions.collect();
         let mut bytes = 0;
         for (key, value) in values.take_while(|_| !indexes.is_empty()) {
@@ -65,14 +66,16 @@ impl NewPositions {
             let terms = value.map(|value| ValueTerms::of_key(key, value, &definitions));
             new.skipped += u64::from(terms.as_ref().is_some_and(|terms| terms.is_skipped));
             for (place, DeclaredIndex { name, id, definition }) in indexes.iter().enumerate() {
-                let (mut positions, mut claims) = (Vec::new(), Vec::new());
+                let mut positions = Vec::new();
+                let mut claims = Vec::new();
                 for term in terms.iter().flat_map(|terms| &terms.by_index[place]) {
                     let claim = definition.is_unique().then(|| term.unique_position()).flatten();
                     claims.extend(claim.clone());
                     positions.push(claim.unwrap_or_else(|| term.position(key)));
                 }
                 bytes += row_bytes(&positions);
-                let (index, key) = (name.clone(), key.clone());
+                let index = name.clone();
+                let key = key.clone();
                 new.all.push(KeyPositions { index, id: *id, key, positions, claims });
             }
         }
@@ -96,7 +99,8 @@ pub(super) fn has_room(key: &Key, left_out: Option<&Key>) -> bool {
 impl StateMachine {
     /// Adds the index rows that a command needs. The command's other rows must already be loaded.
     pub(super) fn add_index_rows(&self, command: &LogCommand, needed: &mut BTreeSet<RowName>) {
-        let (indexes, time_ms) = (self.kept_indexes(), command.time_ms);
+        let indexes = self.kept_indexes();
+        let time_ms = command.time_ms;
         if indexes.is_empty() {
             return;
         }
@@ -170,7 +174,8 @@ impl StateMachine {
     /// counted, so the result may move to an earlier key as more are loaded. It is final, and the same on all members,
     /// once the rows of all earlier keys are loaded.
     fn first_without_room<'a>(&self, keys: &BTreeSet<&'a Key>) -> Option<&'a Key> {
-        let (indexes, mut bytes) = (self.kept_indexes(), 0);
+        let indexes = self.kept_indexes();
+        let mut bytes = 0;
         for key in keys {
             if bytes >= MOST_ROW_BYTES {
                 return Some(key);
@@ -200,7 +205,8 @@ impl StateMachine {
         new: &NewPositions,
         time_ms: u64,
     ) -> Result<BTreeSet<Key>, Duplicate> {
-        let (mut claimed, mut expired) = (BTreeMap::new(), BTreeSet::new());
+        let mut claimed = BTreeMap::new();
+        let mut expired = BTreeSet::new();
         let changed: BTreeSet<&Key> = new.all.iter().map(|of_key| &of_key.key).collect();
         for (KeyPositions { index, id, key, .. }, claim) in new.claims() {
             let mut stored = self.holder(*id, claim).filter(|holder| !changed.contains(holder));
@@ -290,7 +296,8 @@ impl StateMachine {
                 expired.iter().for_each(|key| self.expire(key));
                 self.set_positions(new);
                 let last = step.keys[..taken].last().map(|(key, _)| key.clone());
-                let (after, done) = (last.or(step.after.clone()), done + taken as u64);
+                let after = last.or(step.after.clone());
+                let done = done + taken as u64;
                 match step.is_last && taken == step.keys.len() {
                     true => GroupBuild::Ended,
                     false => GroupBuild::Running { after, done },

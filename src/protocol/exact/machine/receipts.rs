@@ -23,7 +23,8 @@ impl StateMachine {
         transaction: Transaction,
         time_ms: u64,
     ) -> TransactionOutcome {
-        let (intent, terms) = (transaction.intent, transaction.terms);
+        let intent = transaction.intent;
+        let terms = transaction.terms;
         let known =
             intent.and_then(|intent| Some((intent, self.row(&RowName::Named(intent.key))?)));
         let (end, is_replay, notes) = match known {

@@ -47,7 +47,8 @@ impl TestBucket {
 
     /// Applies commands, and stores their rows together. Returns the response to the last one.
     fn apply_round(&mut self, all: Vec<Work>) -> Option<TransactionOutcome> {
-        let (mut machine, mut outcome) = (StateMachine::new(GROUP, self.head.clone()), None);
+        let mut machine = StateMachine::new(GROUP, self.head.clone());
+        let mut outcome = None;
         for work in all {
             let command = LogCommand { time_ms: self.now_ms, work };
             while let Some(name) = machine.lacks(&command).pop_first() {
@@ -158,7 +159,9 @@ fn an_idempotency_key_gives_the_first_response_to_the_same_request_only() {
             Transaction { intent, ..bucket.request(vec![if_absent(put("a", "none"))]) };
         bucket.apply(Work::Transaction(transaction)).expect("it is not late")
     };
-    let (first, again, other) = (send(1), send(1), send(2));
+    let first = send(1);
+    let again = send(1);
+    let other = send(2);
     assert_eq!(again, TransactionOutcome { is_replay: true, ..first });
     assert_eq!(other.end, TransactionEnd::KeyReused);
 }
@@ -194,7 +197,8 @@ fn a_restored_bucket_repeats_no_etag_even_if_its_clock_stands_still() {
     let mut restored = bucket.clone();
     bucket.begin_era(2);
     restored.begin_era(3);
-    let (lost, new) = (bucket.write("a"), restored.write("a"));
+    let lost = bucket.write("a");
+    let new = restored.write("a");
     assert_eq!(lost.revision, new.revision);
     assert!(bucket.head.trail().contradicts(&restored.head.trail()));
     for (name, head, holds) in [("a", lost, false), ("a", new, true), ("old", old, true)] {
@@ -222,7 +226,8 @@ fn a_clock_raises_revisions_within_a_limit_and_leaves_the_generation_alone() {
 proptest! {
     #[test]
     fn nothing_is_left_once_all_is_deleted_and_tidied(steps in vec((0..4u8, 0..4u8, any::<bool>(), 0..5_000_000u64), 0..40)) {
-        let (mut bucket, names) = (TestBucket::default(), ["a", "b", "c", "d"]);
+        let mut bucket = TestBucket::default();
+        let names = ["a", "b", "c", "d"];
         for (name, kind, is_named, wait_ms) in steps {
             bucket.now_ms += wait_ms;
             let name = names[usize::from(name)];
@@ -247,7 +252,8 @@ proptest! {
 }
 
 fn edit(name: &str, json: &str) -> KeyOperation {
-    let (source, lifespan) = (json.to_owned().into(), Lifespan::Kept);
+    let source = json.to_owned().into();
+    let lifespan = Lifespan::Kept;
     operation(name, KeyAction::Edit { source, lifespan, most_bytes: u64::MAX })
 }
 
@@ -263,7 +269,8 @@ fn edits_see_one_another_and_a_failed_one_writes_nothing() {
         Vec::from_iter(counted.iter().map(|(place, it)| (*place, it["/n"]))),
         [(1, -1), (2, -2)]
     );
-    let (revision, wrong) = (bucket.head.revision, || edit("b", r#"{"delete": ["/n"]}"#));
+    let revision = bucket.head.revision;
+    let wrong = || edit("b", r#"{"delete": ["/n"]}"#);
     assert!(matches!(
         bucket.run(vec![put("c", "none"), wrong()]),
         TransactionEnd::Uneditable(1, _)

@@ -98,7 +98,8 @@ fn fallbacks_are_all_other_nodes_in_clockwise_order() {
 
 #[test]
 fn moves_counts_pairs_that_only_the_new_table_has() {
-    let (before, after) = (equal_members(0..6, 3), equal_members(2..9, 3));
+    let before = equal_members(0..6, 3);
+    let after = equal_members(2..9, 3);
     let old = compute(None, &before, 3, 64);
     let new = compute(None, &after, 3, 64);
     let pairs = |table: &Table| -> BTreeSet<(PartitionId, NodeId)> {

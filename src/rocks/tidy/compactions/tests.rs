@@ -35,7 +35,8 @@ impl Drop for SmallDisk {
 
 /// Writes 10 incompressible values of `bytes` each to a new data file.
 fn write(database: &Database, bytes: usize) {
-    let (db, records) = (database.db(), database.family(Space::Records));
+    let db = database.db();
+    let records = database.family(Space::Records);
     let mut state = 1_u64;
     for key in 0..10_u8 {
         let value: Vec<u8> = (0..bytes)
@@ -71,7 +72,8 @@ fn leave(disk: &Path, bytes: usize) {
 fn after_a_full_disk_a_compaction_that_frees_space_is_possible_again() {
     let disk = SmallDisk::mount();
     let options = RocksOptions { memtable_bytes: 8 * MIB, ..RocksOptions::default() };
-    let (dir, shared) = (disk.0.path().join("data"), SharedOptions::new(&options));
+    let dir = disk.0.path().join("data");
+    let shared = SharedOptions::new(&options);
     let database = open_database(&dir, &options, &shared);
     hold(&database, true);
     let meta = database.family(Space::Meta);

@@ -72,7 +72,8 @@ fn key(vnode: u8, number: u32) -> Vec<u8> {
 
 /// A database with several levels of small files, in which four vnodes were written twice.
 fn written() -> (TempDir, Database) {
-    let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
+    let dir = tempfile::tempdir().expect("room");
+    let options = RocksOptions::default();
     let shared = SharedOptions::new(&options);
     let database = open_database(dir.path(), &options, &shared);
     let records = database.family(Space::Records);
@@ -160,12 +161,14 @@ fn whole_files_are_deleted_without_a_compaction() {
 
 #[test]
 fn the_space_of_a_dropped_exact_bucket_is_free_unless_a_snapshot_reads_it() {
-    let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
+    let dir = tempfile::tempdir().expect("room");
+    let options = RocksOptions::default();
     let shared = SharedOptions::new(&options);
     let database = open_database(dir.path(), &options, &shared);
     let copies = [1, u64::MAX].map(|group| CopyKeys { group: GroupId::new(group), copy: 0 });
     database.add(Space::Exact, &shared).expect("it is added");
-    let (db, family) = (database.db(), database.family(Space::Exact));
+    let db = database.db();
+    let family = database.family(Space::Exact);
     for copy in copies {
         for number in 0..VALUES {
             let value: Vec<u8> = (0..500).map(|i| (number * 7 + i * i) as u8).collect();
@@ -173,7 +176,8 @@ fn the_space_of_a_dropped_exact_bucket_is_free_unless_a_snapshot_reads_it() {
         }
         db.compact_range_cf(family, Some(copy.all().start), copy.all().end);
     }
-    let (before, snapshot) = (data_bytes(&database), database.take_snapshot());
+    let before = data_bytes(&database);
+    let snapshot = database.take_snapshot();
     let KeyRange { start, end } = copies[1].all();
     db.delete_range_cf(family, start, end.expect("it has one")).expect("it is deleted");
     delete_files(&database, &Stop::default()).expect("it succeeds");

@@ -20,7 +20,8 @@ struct Records {
 impl Records {
     /// Bucket `a` has 4 MiB, and bucket `b` has 12.
     fn new() -> Self {
-        let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
+        let dir = tempfile::tempdir().expect("room");
+        let options = RocksOptions::default();
         let database = open_database(dir.path(), &options, &SharedOptions::new(&options));
         let garbage = Arc::default();
         let collector = Collector::new(&garbage, 16 * MIB);

@@ -44,7 +44,8 @@ impl Stage {
             if written.lock().is_over {
                 return;
             }
-            let (value, is_new) = (format!("<{writer}-{number}>"), self.is_dropped());
+            let value = format!("<{writer}-{number}>");
+            let is_new = self.is_dropped();
             let mut write = self.write_of(if is_new { &value } else { SHARED[number % 4] }, &value);
             if !is_new && !is_exact {
                 let levels = [Level::Any, Level::One, Level::Quorum, Level::All];
@@ -65,9 +66,10 @@ impl Stage {
 
     /// Causes one fault, and ends it.
     async fn disturb(&self, random: &mut StdRng) {
-        let (node, other) = (random.random_range(0..NODES), random.random_range(0..NODES));
-        let (kind, length) =
-            (random.random_range(0..3), Duration::from_millis(random.random_range(0..6_000)));
+        let node = random.random_range(0..NODES);
+        let other = random.random_range(0..NODES);
+        let kind = random.random_range(0..3);
+        let length = Duration::from_millis(random.random_range(0..6_000));
         let network = &self.world.common.network;
         match kind {
             0 => self.kill(node),

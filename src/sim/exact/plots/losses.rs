@@ -38,7 +38,8 @@ impl Stage {
 pub(super) async fn leavers_are_cut_off(stage: &Stage) -> Played {
     stage.begin(None).await?;
     let voters = stage.voters().await?;
-    let (leavers, stays) = (&voters[..2], voters[2]);
+    let leavers = &voters[..2];
+    let stays = voters[2];
     stage.put(stays, "k", "old").await?;
     stage.remove_until_finish(leavers).await?;
     stage.split(leavers, &stage.others(leavers));

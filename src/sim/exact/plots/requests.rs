@@ -80,7 +80,8 @@ pub(super) async fn a_split_as_the_bucket_becomes_exact(stage: &Stage) -> Played
     (0..5).for_each(|node| stage.power_on(node));
     stage.ordinary().put(0, "k", "formed").await?;
     wait_s(2).await;
-    let (holders, slow) = (stage.holders(), Duration::from_millis(30));
+    let holders = stage.holders();
+    let slow = Duration::from_millis(30);
     let cut_off = stage.others(&holders);
     for (from, to) in holders.iter().flat_map(|from| cut_off.iter().map(move |to| (*from, *to))) {
         stage.world.common.network.delay(&address(from), &address(to), slow..=slow);
@@ -154,8 +155,10 @@ pub(super) async fn one_link_is_dead(stage: &Stage, is_member: bool) -> Played {
 pub(super) async fn all_disks_are_slow(stage: &Stage) -> Played {
     stage.begin(None).await?;
     stage.put(0, "k", "x").await?;
-    let (leader, ms) = (stage.leader().await?, Duration::from_millis);
-    let (elections, index) = (stage.elections(), stage.last_index(leader));
+    let leader = stage.leader().await?;
+    let ms = Duration::from_millis;
+    let elections = stage.elections();
+    let index = stage.last_index(leader);
     for machine in &stage.world.machines {
         machine.set_disk_faults(|faults| faults.read = ms(30)..=ms(30));
     }

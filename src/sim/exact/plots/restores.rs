@@ -24,8 +24,9 @@ impl Stage {
     /// Reads the change feed to its end. Returns whether there was a reset, and the final position.
     async fn follow(&self, since: Since) -> Result<(bool, Since), Violation> {
         let following = self.through(0, async |node, bucket| {
-            let (terms, prefix, timeout) =
-                (quorum_terms(), Bytes::new(), std::time::Duration::from_secs(5));
+            let terms = quorum_terms();
+            let prefix = Bytes::new();
+            let timeout = std::time::Duration::from_secs(5);
             let request_id = terms.request_id;
             let follow = Follow {
                 bucket,
@@ -36,7 +37,8 @@ impl Stage {
                 timeout,
                 request_id,
             };
-            let (mut follower, mut has_reset) = (node.follow(follow).ok()?, false);
+            let mut follower = node.follow(follow).ok()?;
+            let mut has_reset = false;
             loop {
                 let page = follower.next(&patience(std::time::Duration::ZERO)).await.ok()?;
                 has_reset |= page.reset;

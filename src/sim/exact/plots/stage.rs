@@ -59,7 +59,8 @@ impl Stage {
                 ..Value::default()
             }),
         };
-        let (path, seen) = (path(&self.bucket, key), Seen::OwnRead);
+        let path = path(&self.bucket, key);
+        let seen = Seen::OwnRead;
         let mutation = Mutation { path, content, seen, conditions: Vec::new() };
         Write { lifespan: Lifespan::Endless, ..Write::new(mutation, terms(None)) }
     }
@@ -152,7 +153,8 @@ impl Stage {
 
     /// The holders of the bucket, the leader first.
     pub(crate) async fn voters(&self) -> Result<Vec<usize>, Violation> {
-        let (leader, mut voters) = (self.leader().await?, self.holders());
+        let leader = self.leader().await?;
+        let mut voters = self.holders();
         voters.sort_by_key(|node| *node != leader);
         Ok(voters)
     }

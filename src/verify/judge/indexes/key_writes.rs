@@ -75,7 +75,8 @@ impl<'a> KeyWrites<'a> {
             }
         }
         let writes = uses.iter().filter(|it| it.operation.may_have_written()).map(|write| {
-            let (operation, json) = (write.operation, write.values.first());
+            let operation = write.operation;
+            let json = write.values.first();
             // Even if a read showed the value earlier, count it as stored only from the end of the write. Until then, a
             // retry may store the value again.
             let shown_us =

@@ -6,7 +6,8 @@ use crate::report::Verdict;
 
 /// A key and its value. `id` is both the value's id and the key's revision. The first tag is also the claim.
 fn item(key: &str, id: u64, tags: &[i64]) -> Item {
-    let (group, claim) = ("g".into(), tags.first().copied());
+    let group = "g".into();
+    let claim = tags.first().copied();
     let value =
         IndexedValue { group, id: id.to_string(), sibling: false, tags: tags.into(), claim };
     Item { key: key.into(), values: vec![value.to_json()], revision: id, ..Item::default() }
@@ -47,7 +48,8 @@ fn by(index: &str) -> Query {
 /// A finished query whose pages begin 10 µs apart.
 fn pages(query: &Query, at: u64, results: &[&[&Item]]) -> Vec<Operation> {
     let pages = results.iter().enumerate().map(|(number, items)| {
-        let (query, is_last) = (Query { id: at, ..query.clone() }, number + 1 == results.len());
+        let query = Query { id: at, ..query.clone() };
+        let is_last = number + 1 == results.len();
         let page = Some(QueryPage { query, number, is_last });
         Operation { page, ..operation(Kind::List, at + 10 * number as u64, items) }
     });
@@ -75,10 +77,12 @@ fn after(writes: &[Operation], results: &[&[&Item]]) -> Vec<Anomaly> {
 
 #[test]
 fn a_result_matches_with_the_value_that_it_shows() {
-    let (a, untagged) = (item("a", 1, &[5]), item("b", 2, &[]));
+    let a = item("a", 1, &[5]);
+    let untagged = item("b", 2, &[]);
     let writes = [write(0, &a), write(10, &untagged)];
     let with = |query, results| found("queries", &[&writes, &pages(&query, 100, &[results])]);
-    let (only_a, both) = ([&a], [&untagged, &a]);
+    let only_a = [&a];
+    let both = [&untagged, &a];
     assert_eq!(with(by(BY_TAG), &both), []);
     assert_eq!(with(Query { start: Some(5), ..by(BY_TAG) }, &only_a), []);
     assert_eq!(with(Query { end: Some(6), ..by(BY_TAG) }, &both), [WrongResult]);
@@ -90,7 +94,8 @@ fn a_result_matches_with_the_value_that_it_shows() {
 
 #[test]
 fn results_are_sorted_by_term_and_key_and_come_once_for_each_term() {
-    let (a, b) = (item("a", 1, &[10, -1]), item("b", 2, &[2, 10]));
+    let a = item("a", 1, &[10, -1]);
+    let b = item("b", 2, &[2, 10]);
     let writes = [write(0, &a), write(10, &b)];
     assert_eq!(after(&writes, &[&[&a, &b], &[], &[&a, &b]]), []);
     assert_eq!(after(&writes, &[&[&a, &b], &[&b, &a]]), [WrongResult]);
@@ -106,7 +111,8 @@ fn results_are_sorted_by_term_and_key_and_come_once_for_each_term() {
 
 #[test]
 fn an_abandoned_query_is_judged_up_to_its_last_page() {
-    let (a, b) = (item("a", 1, &[1]), item("b", 2, &[2]));
+    let a = item("a", 1, &[1]);
+    let b = item("b", 2, &[2]);
     let writes = [write(0, &a), write(10, &b)];
     let with =
         |first| found("queries", &[&writes, &pages(&by(BY_TAG), 100, &[&[first], &[]])[..1]]);
@@ -116,7 +122,8 @@ fn an_abandoned_query_is_judged_up_to_its_last_page() {
 
 #[test]
 fn no_result_shows_a_value_that_was_surely_replaced() {
-    let (old, new) = (item("a", 1, &[1]), item("a", 2, &[1]));
+    let old = item("a", 1, &[1]);
+    let new = item("a", 2, &[1]);
     assert_eq!(after(&[write(0, &old), write(10, &new)], &[&[&old]]), [StaleRead]);
     assert_eq!(after(&[write(0, &old), write(10, &deletion("a", 2))], &[&[&old]]), [StaleRead]);
     assert_eq!(after(&[write(0, &old), write(2, &new)], &[&[&old]]), []);
@@ -127,7 +134,9 @@ fn no_result_shows_a_value_that_was_surely_replaced() {
 
 #[test]
 fn only_a_write_with_another_term_excuses_a_missing_key() {
-    let (old, same, moved) = (item("a", 1, &[1]), item("a", 2, &[1, 2]), item("a", 2, &[2]));
+    let old = item("a", 1, &[1]);
+    let same = item("a", 2, &[1, 2]);
+    let moved = item("a", 2, &[2]);
     let with = |other| after(&[write(10, &old), other], &[&[], &[]]);
     assert_eq!(with(write(103, &moved)), []);
     assert_eq!(with(ending(Outcome::Unknown, write(0, &moved))), []);
@@ -140,14 +149,17 @@ fn only_a_write_with_another_term_excuses_a_missing_key() {
 
 #[test]
 fn a_key_that_moves_between_pages_may_come_twice_or_for_its_later_term() {
-    let (old, moved, grown) = (item("a", 1, &[5]), item("a", 2, &[7]), item("a", 2, &[1, 5]));
+    let old = item("a", 1, &[5]);
+    let moved = item("a", 2, &[7]);
+    let grown = item("a", 2, &[1, 5]);
     assert_eq!(after(&[write(0, &old), write(106, &moved)], &[&[&old], &[&moved]]), []);
     assert_eq!(after(&[write(0, &old), write(106, &grown)], &[&[], &[&grown]]), []);
 }
 
 #[test]
 fn a_single_page_has_each_key_that_matched_all_the_time() {
-    let (old, moved) = (item("a", 1, &[1]), item("a", 2, &[2, 3]));
+    let old = item("a", 1, &[1]);
+    let moved = item("a", 2, &[2, 3]);
     let writes = [write(0, &old), write(101, &moved)];
     assert_eq!(after(&writes, &[&[&moved, &moved]]), []);
     assert_eq!(after(&writes, &[&[&moved]]), [MissingResult]);
@@ -186,7 +198,8 @@ fn a_write_in_doubt_has_to_be_found_once_a_query_has_shown_it() {
 
 #[test]
 fn a_page_of_an_exact_bucket_shows_one_moment() {
-    let (a, b) = (item("a", 1, &[1]), item("b", 2, &[2]));
+    let a = item("a", 1, &[1]);
+    let b = item("b", 2, &[2]);
     let writes = [write(100, &a), write(101, &b)];
     let with =
         |results: &[&Item]| found("claims", &[&writes, &pages(&by(BY_TAG), 100, &[results])]);
@@ -210,18 +223,21 @@ fn pages_of_an_exact_bucket_never_go_back() {
 
 #[test]
 fn no_page_of_a_unique_index_has_two_keys_with_one_term() {
-    let (a, b) = (item("a", 1, &[1]), item("b", 2, &[1]));
+    let a = item("a", 1, &[1]);
+    let b = item("b", 2, &[1]);
     let writes = [&a, &b].map(|it| ending(Outcome::Unknown, write(0, it)));
     assert_eq!(found("claims", &[&writes, &pages(&by(BY_CLAIM), 100, &[&[&a, &b]])]), [NotUnique]);
     assert_eq!(found("claims", &[&writes, &pages(&by(BY_CLAIM), 100, &[&[&a], &[&b]])]), []);
-    let (a, b) = (item("a", 1, &[]), item("b", 2, &[]));
+    let a = item("a", 1, &[]);
+    let b = item("b", 2, &[]);
     let without_claims = [write(0, &a), write(10, &b)];
     assert_eq!(found("claims", &[&without_claims, &pages(&by(BY_CLAIM), 100, &[&[&a, &b]])]), []);
 }
 
 #[test]
 fn two_claims_of_one_term_are_not_both_acknowledged() {
-    let (a, b) = (item("a", 1, &[1]), item("b", 3, &[1]));
+    let a = item("a", 1, &[1]);
+    let b = item("b", 3, &[1]);
     let with =
         |between: &[Operation]| found("claims", &[&[write(0, &a)], between, &[write(20, &b)]]);
     assert_eq!(with(&[]), [NotUnique]);
@@ -251,7 +267,8 @@ fn a_run_is_sound_only_with_each_kind_of_query() {
     let end = [operation(Kind::LastList, 900, last), operation(Kind::FollowerCopy, 910, last)];
     let reverse = Query { reverse: true, ..by(BY_TAG) };
     let several = [&[last], &[&[][..]; 9][..]].concat();
-    let (single, long) = (pages(&by(BY_TAG), 200, &[last]), pages(&by(BY_TAG), 300, &several));
+    let single = pages(&by(BY_TAG), 200, &[last]);
+    let long = pages(&by(BY_TAG), 300, &several);
     let long_reverse = pages(&reverse, 500, &several);
     for workload in ["queries", "claims"] {
         let verdict = |queries: &[&[Operation]]| {

@@ -43,8 +43,8 @@ async fn count(
 ) -> Vec<(DateTime<Utc>, Option<DateTime<Utc>>)> {
     let mut writes = Vec::new();
     while !stop.get() {
-        let (put, began) =
-            (Request::put(format!("/v1/kv/plain/{}", writes.len()), "1"), Utc::now());
+        let put = Request::put(format!("/v1/kv/plain/{}", writes.len()), "1");
+        let began = Utc::now();
         let is_done =
             ask(nodes[writes.len() % nodes.len()], &put).await.is_ok_and(|it| it.status == 204);
         writes.push((began, is_done.then(Utc::now)));
@@ -65,9 +65,14 @@ fn sum(accounts: &Value) -> i64 {
 /// A random time that a listed history has.
 fn random_time(listed: &Value, random: &mut StdRng) -> DateTime<Utc> {
     let time = |value: &Value| parse(value.as_str().expect("a time"));
-    let (earliest, gaps) = (time(&listed["earliest"]), listed["gaps"].as_array().expect("a list"));
+    let earliest = time(&listed["earliest"]);
+    let gaps = listed["gaps"].as_array().expect("a list");
     let mut times = std::iter::repeat_with(|| {
-        earliest + (time(&listed["latest"]) - earliest) * random.random::<f64>()
+        earliest
+            + (time(&listed["latest"]) - earliest)
+                .to_std()
+                .expect("in order")
+                .mul_f64(random.random())
     });
     times
         .find(|at| gaps.iter().all(|gap| !(time(&gap["from"])..time(&gap["until"])).contains(at)))
@@ -78,7 +83,8 @@ fn random_time(listed: &Value, random: &mut StdRng) -> DateTime<Utc> {
 async fn fifty_random_moments_are_right_after_kills_and_the_loss_of_the_cluster() {
     let mut site = Site::start(3, &["bank --exact true", "plain"]).await;
     site.edit("bank", 0..ACCOUNTS, |_| json!({"set": {"/n": 100}})).await;
-    let (nodes, stop) = (site.cluster.http_all(), Cell::new(false));
+    let nodes = site.cluster.http_all();
+    let stop = Cell::new(false);
     let faults = async {
         let mut follower = site.follow();
         for node in 0..3 {
@@ -105,7 +111,8 @@ async fn fifty_random_moments_are_right_after_kills_and_the_loss_of_the_cluster(
     assert_eq!((sum(&latest), &latest["late"]), (100 * ACCOUNTS as i64, &json!({"n": 0})));
     assert_eq!(new.shell.json("bucket get bank").await["exact"], true);
 
-    let (mut random, mut states) = (StdRng::seed_from_u64(1), std::collections::BTreeSet::new());
+    let mut random = StdRng::seed_from_u64(1);
+    let mut states = std::collections::BTreeSet::new();
     let mut restore = async |bucket: &str, copy: usize| {
         let at = random_time(&new.listed(bucket).await, &mut random);
         let line = format!(
@@ -139,9 +146,12 @@ async fn fifty_random_moments_are_right_after_kills_and_the_loss_of_the_cluster(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_page_with_a_revision_splits_no_atomic_batch() {
     let site = Site::start(1, &["bank --exact true"]).await;
-    let (nodes, stop) = (site.cluster.http_all(), Cell::new(false));
+    let nodes = site.cluster.http_all();
+    let stop = Cell::new(false);
     let reading = async {
-        let (mut copy, mut since, mut whole_pages) = (json!({}), "beginning".to_owned(), 0);
+        let mut copy = json!({});
+        let mut since = "beginning".to_owned();
+        let mut whole_pages = 0;
         while whole_pages < 150 {
             let request =
                 Request::get(format!("/v1/changes/bank?values=true&timeout=30s&since={since}"));

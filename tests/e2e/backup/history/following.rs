@@ -17,7 +17,8 @@ async fn bad_times_and_the_history_of_another_cluster_are_refused() {
     let from = site.moment("b").await;
     site.put("b/k", json!(2)).await;
     tokio::time::sleep(std::time::Duration::from_secs(10)).await;
-    let (to, in_gap) = (site.moment("b").await, format(parse(&from) + TimeDelta::seconds(5)));
+    let to = site.moment("b").await;
+    let in_gap = format(parse(&from) + TimeDelta::seconds(5));
     let gap = &site.listed("b").await["gaps"][0];
     let ends = format!(
         "in a gap between the moments {from} and {}",
@@ -74,15 +75,14 @@ async fn bad_times_and_the_history_of_another_cluster_are_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_moment_after_a_damaged_or_missing_file_is_used() {
-    let (site, mut times) = (Site::start(1, &["b"]).await, Vec::new());
+    let site = Site::start(1, &["b"]).await;
+    let mut times = Vec::new();
     for value in 0..3 {
         site.put("b/k", json!(value)).await;
         times.push(site.moment("b").await);
     }
-    let (undo, restore) = (
-        format!("undo b --from {} --to {} --yes", times[1], times[2]),
-        "restore --bucket b --as c --at",
-    );
+    let undo = format!("undo b --from {} --to {} --yes", times[1], times[2]);
+    let restore = "restore --bucket b --as c --at";
     let aside = site.folder.path().join("aside");
     let assert_refused = async |word: &str| {
         for line in [&undo, &format!("{restore} latest"), "history b k"] {
@@ -152,7 +152,8 @@ async fn a_target_that_fails_only_delays_the_history() {
     let follower = site.follow();
     follower.logs("b: moments from").await;
     // A disk that is unmounted leaves an empty folder.
-    let (folder, aside) = (format!("{}/history", site.target), site.folder.path().join("aside"));
+    let folder = format!("{}/history", site.target);
+    let aside = site.folder.path().join("aside");
     fs::rename(&folder, &aside).expect("moved");
     site.put("b/k", json!(1)).await;
     follower.logs("b: the history has vanished").await;

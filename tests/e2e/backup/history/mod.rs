@@ -89,8 +89,8 @@ struct Site {
 impl Site {
     /// Each bucket is a name with options for `bucket set`.
     async fn start(nodes: usize, buckets: &[&str]) -> Self {
-        let (cluster, folder) =
-            (Cluster::start(nodes).await, tempfile::tempdir().expect("a folder"));
+        let cluster = Cluster::start(nodes).await;
+        let folder = tempfile::tempdir().expect("a folder");
         let addresses: Vec<String> = cluster.http_all().iter().map(ToString::to_string).collect();
         let shell =
             Shell::new(folder.path()).with("STARLING_NODE", addresses.join(",")).with("TZ", "UTC");
@@ -129,7 +129,8 @@ impl Site {
         meanwhile: impl Future,
     ) -> (String, String) {
         let key = key.to_owned();
-        let (gate, (arrive, mut arrived)) = (Arc::new(Mutex::new(())), mpsc::unbounded_channel());
+        let gate = Arc::new(Mutex::new(()));
+        let (arrive, mut arrived) = mpsc::unbounded_channel();
         let closed = Arc::clone(&gate).lock_owned().await;
         let hold = move |body: &str| {
             if writes(body, &key) && arrive.send(()).is_ok() {
@@ -149,7 +150,8 @@ impl Site {
 
     /// Kills a command before its write of this key reaches the node.
     async fn kill_at(&self, key: &str, line: &str) {
-        let (key, (arrive, mut arrived)) = (key.to_owned(), mpsc::unbounded_channel());
+        let key = key.to_owned();
+        let (arrive, mut arrived) = mpsc::unbounded_channel();
         let delay = move |body: &str| {
             let busy = writes(body, &key).then_some((StatusCode::SERVICE_UNAVAILABLE, Vec::new()));
             busy.inspect(|_| arrive.send(()).unwrap_or_default())

@@ -69,8 +69,8 @@ async fn a_restore_that_continues_keeps_the_writes_of_clients() {
     old.moment("a").await;
     old.moment("b").await;
 
-    let (new, restore) =
-        (Site { target: old.target.clone(), ..Site::start(1, &[]).await }, "restore --at latest");
+    let new = Site { target: old.target.clone(), ..Site::start(1, &[]).await };
+    let restore = "restore --at latest";
     new.interrupt_at("7", restore).await;
     assert_eq!(
         new.shell.json("bucket get b").await["changes"],
@@ -110,7 +110,8 @@ async fn a_backup_replaces_a_history_that_breaks_off_before_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_does_not_continue_in_a_bucket_that_was_dropped_and_used_again() {
-    let (site, restore) = (Site::start(1, &["b"]).await, "restore --at latest --bucket b --as c");
+    let site = Site::start(1, &["b"]).await;
+    let restore = "restore --at latest --bucket b --as c";
     site.put("b/old", json!(1)).await;
     site.moment("b").await;
     site.interrupt_at("old", restore).await;
@@ -122,8 +123,8 @@ async fn a_restore_does_not_continue_in_a_bucket_that_was_dropped_and_used_again
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_that_continues_revives_deleted_keys_only_on_request() {
     for bucket in ["b", "b --exact true", "b --documents true"] {
-        let (site, restore) =
-            (Site::start(1, &[bucket]).await, "restore --at latest --bucket b --as c");
+        let site = Site::start(1, &[bucket]).await;
+        let restore = "restore --at latest --bucket b --as c";
         for key in ["b/deleted", "b/missing"] {
             site.put(key, json!({"n": 1})).await;
         }
@@ -158,8 +159,8 @@ async fn a_partial_restore_leaves_out_a_damaged_history() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn half_written_siblings_are_completed_although_they_exceed_a_batch() {
-    let (site, restore) =
-        (Site::start(1, &["b"]).await, "restore --at latest --bucket b --as c --jobs 1");
+    let site = Site::start(1, &["b"]).await;
+    let restore = "restore --at latest --bucket b --as c --jobs 1";
     let write_siblings = async |bucket: &str, count: u8| {
         for byte in 0..count {
             let sibling =
@@ -183,8 +184,8 @@ async fn half_written_siblings_are_completed_although_they_exceed_a_batch() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_key_is_restored_once_the_cluster_takes_it() {
-    let (mut site, restore) =
-        (Site::start(1, &["b"]).await, "restore --at latest --bucket b --as c");
+    let mut site = Site::start(1, &["b"]).await;
+    let restore = "restore --at latest --bucket b --as c";
     site.put("b/large", json!("x".repeat(200_000))).await;
     site.put("b/small", json!(1)).await;
     site.moment("b").await;
@@ -201,7 +202,8 @@ async fn a_refused_key_is_restored_once_the_cluster_takes_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn half_written_siblings_are_completed_after_one_has_expired() {
-    let (site, restore) = (Site::start(1, &["b"]).await, "restore --at latest --bucket b --as c");
+    let site = Site::start(1, &["b"]).await;
+    let restore = "restore --at latest --bucket b --as c";
     let write_siblings = async |bucket: &str, ttls: &[&str]| {
         for (value, ttl) in ttls.iter().enumerate() {
             let sibling = Request::put(format!("/v1/kv/{bucket}/k?ttl={ttl}"), value.to_string());

@@ -146,7 +146,8 @@ async fn all_kinds_of_values_come_back_also_across_a_reset() {
     let site = Site::start(1, &["kinds"]).await;
     write_all_kinds(&site.cluster).await;
     site.shell.ends(0, "bucket set kinds --ttl 7d").await;
-    let (expected, from) = (contents(&site.shell, "kinds").await, site.moment("kinds").await);
+    let expected = contents(&site.shell, "kinds").await;
+    let from = site.moment("kinds").await;
     site.shell.ends(0, "bucket set kinds --changes false --yes").await;
     site.shell.ends(0, "bucket clear kinds --yes").await;
     site.cluster.ask(0, Request::put("/v1/kv/kinds/siblings", "bad")).await.expect(204);
@@ -168,7 +169,8 @@ async fn the_undo_of_an_exact_bucket_makes_no_money() {
         site.edit("bank", 0..3, |key| json!({"set": {"/n": balances[key]}})).await;
         site.values("bank").await
     };
-    let (first, from) = (set([100, 100, 100]).await, site.moment("bank").await);
+    let first = set([100, 100, 100]).await;
+    let from = site.moment("bank").await;
     set([50, 150, 100]).await;
     let undo = format!("undo bank --from {from} --to {} --yes", site.moment("bank").await);
     site.backup(0, &undo).await;
@@ -230,7 +232,8 @@ async fn keys_that_have_grown_beyond_a_batch_are_undone() {
         site.cluster.ask(0, sibling).await.expect(204);
     }
     let follower = site.follow();
-    let (to, text) = (site.next_moment("b").await, "x".repeat(3 << 20));
+    let to = site.next_moment("b").await;
+    let text = "x".repeat(3 << 20);
     drop(follower);
     write_all(json!({"n": 2, "text": text})).await;
     site.backup(0, &format!("undo b --from {from} --to {to} --yes")).await;

@@ -15,7 +15,8 @@ fn by_mail(is_unique: bool) -> DeclaredIndex {
 }
 
 fn declare(epoch: u64, indexes: Vec<DeclaredIndex>) -> Work {
-    let (cluster, recovery) = (ClusterId::new(1), RecoveryNumber::default());
+    let cluster = ClusterId::new(1);
+    let recovery = RecoveryNumber::default();
     Work::DeclareIndexes(
         StateStamp { cluster, recovery, epoch: Epoch::new(epoch), hash: epoch },
         indexes,
@@ -257,7 +258,8 @@ fn entries_of_level_5_keep_their_rules() {
     let mistyped = edit(r#"{"increment": {"/left": -1}, "at_least": {"/lft": 0}}"#);
     for write in [mail("b", 1), mistyped, edit(r#"{"at_most": {"/left": 0}}"#)] {
         for (level, writes) in [(6, false), (5, true)] {
-            let (mut request, before) = (bucket.request(vec![write.clone()]), bucket.head.revision);
+            let mut request = bucket.request(vec![write.clone()]);
+            let before = bucket.head.revision;
             request.terms.level = FeatureLevel::new(level);
             bucket.send(&request);
             assert_eq!(bucket.head.revision > before, writes, "{write:?} at level {level}");
@@ -289,8 +291,8 @@ enum Event {
 
 fn events() -> impl Strategy<Value = Event> {
     let write = (0_u8..5, 0_u8..8, 0_u8..6).prop_map(|(name, kind, number)| {
-        let (name, source) =
-            (name.to_string(), r#"{"increment": {"/mail": 1}, "set": {"/shop": 1}}"#.into());
+        let name = name.to_string();
+        let source = r#"{"increment": {"/mail": 1}, "set": {"/shop": 1}}"#.into();
         match kind {
             0 => operation(&name, KeyAction::Delete),
             1 => operation(
@@ -319,8 +321,11 @@ fn events() -> impl Strategy<Value = Event> {
 proptest! {
     #[test]
     fn index_entries_match_the_values_however_the_log_is_batched(events in vec(events(), 1..60), is_unique in any::<bool>()) {
-        let (mut leader, index) = (TestBucket::with_era(), by_mail(is_unique));
-        let (mut follower, mut round, mut step) = (leader.clone(), Vec::new(), None);
+        let mut leader = TestBucket::with_era();
+        let index = by_mail(is_unique);
+        let mut follower = leader.clone();
+        let mut round = Vec::new();
+        let mut step = None;
         for (epoch, event) in (1..).zip(events) {
             let work = match event {
                 Event::Write(operations) => Some(Work::Transaction(leader.request(operations))),
@@ -340,7 +345,8 @@ proptest! {
                 }
                 Event::SecondPasses => {
                     follower.apply_round(std::mem::take(&mut round));
-                    (leader.now_ms, follower.now_ms) = (leader.now_ms + 1_000, follower.now_ms + 1_000);
+                    leader.now_ms += 1_000;
+                    follower.now_ms += 1_000;
                     None
                 }
             };
