@@ -211,7 +211,7 @@ impl Folder {
                 )
             })
         };
-        Ok(Authority::open(&certificate, &read(&certificate)?, (&key, &read(&key)?))?)
+        Ok(Authority::open(&certificate, &read(&certificate)?, &key, &read(&key)?)?)
     }
 
     /// Creates a certificate with a new key, and reports it to the user.

@@ -129,7 +129,7 @@ async fn write_readable(
     bar: &ProgressBar,
 ) -> anyhow::Result<String> {
     let mut rows = (args.format == Some(ExportFormat::Csv)).then(|| CsvRows::new(args.raw));
-    let keys = readable::export(pages, rows.as_mut(), (path, args.fresh), bar).await?;
+    let keys = readable::export(pages, rows.as_mut(), path, args.fresh, bar).await?;
     for note in rows.iter().flat_map(CsvRows::notes) {
         bar.suspend(|| tell!("starling: {note}"));
     }

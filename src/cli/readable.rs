@@ -32,7 +32,8 @@ pub(super) enum ExportFormat {
 pub(super) async fn export(
     pages: Pages,
     rows: Option<&mut CsvRows>,
-    (path, may_overwrite): (Option<&Path>, bool),
+    path: Option<&Path>,
+    may_overwrite: bool,
     bar: &ProgressBar,
 ) -> anyhow::Result<u64> {
     let Some(path) = path else { return write_all(pages, rows, TerminalSafe(stdout()), bar).await };

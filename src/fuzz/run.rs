@@ -165,7 +165,8 @@ impl Fuzzing {
     /// The arguments are invalid.
     pub fn execute(
         &self,
-        (from, threads): (u64, usize),
+        from: u64,
+        threads: usize,
         measure: Measure,
     ) -> Result<Option<bool>, String> {
         match (self.target, &self.input, self.seconds) {

@@ -99,8 +99,11 @@ impl Destination {
             }
             let writing = async {
                 writer.wait_for_turn(&batch).await?;
-                let place = (&this.client, &this.bucket, this.level);
-                let left_out = this.replacing.select(place, &mut batch).await?;
+
+                let left_out = this
+                    .replacing
+                    .select(&this.client, &this.bucket, this.level, &mut batch)
+                    .await?;
                 batch.writes.values_mut().flatten().for_each(Write::keep_date);
                 Ok((left_out, writer.write(batch).await?))
             };

@@ -60,7 +60,9 @@ impl Replacing {
     /// Removes unneeded writes from a batch, and adds conditions to the rest.
     pub(super) async fn select(
         self,
-        (client, bucket, level): (&Client, &Bucket, Option<Level>),
+        client: &Client,
+        bucket: &Bucket,
+        level: Option<Level>,
         batch: &mut Batch,
     ) -> anyhow::Result<RemovedKeys> {
         let mut keys = Vec::new();

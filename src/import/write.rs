@@ -245,7 +245,8 @@ impl Write {
     pub(super) fn request(
         &self,
         client: &Client,
-        (bucket, parameters): (&Bucket, &str),
+        bucket: &Bucket,
+        parameters: &str,
         import: u128,
         body: Option<Bytes>,
     ) -> Request {

@@ -184,7 +184,7 @@ impl Writer {
     async fn write_one(&self, write: &mut Write) -> anyhow::Result<bool> {
         let body = write.body()?;
         let request = || {
-            write.request(&self.client, (&self.bucket, &self.parameters), self.import, body.clone())
+            write.request(&self.client, &self.bucket, &self.parameters, self.import, body.clone())
         };
         let (answer, is_in_doubt) = self.client.send_retrying(Patience::Brief, request).await?;
         write.is_in_doubt |= is_in_doubt;

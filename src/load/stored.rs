@@ -60,7 +60,8 @@ impl StoredKeys {
     /// Records a successful operation. `was_stored` says whether its key was stored before it began.
     pub(super) fn note(
         &self,
-        (operation, key): (Operation, u64),
+        operation: Operation,
+        key: u64,
         outcome: RequestOutcome,
         was_stored: bool,
     ) {
@@ -95,7 +96,7 @@ mod tests {
             (Operation::ReadModifyWrite, 64),
             (Operation::ReadModifyWrite, 64),
         ] {
-            stored.note((operation, key), RequestOutcome::Missing, stored.contains(key));
+            stored.note(operation, key, RequestOutcome::Missing, stored.contains(key));
         }
         assert_eq!(Vec::from_iter(stored.all().iter()), [63, 64]);
         assert_eq!(stored.missed(), [64].into());

@@ -288,7 +288,7 @@ impl Client {
             let sent = Instant::now();
             let result = self.perform(operation, key).await;
             if let (true, Ok(outcome)) = (self.is_verifying, &result) {
-                self.keys.stored().note((operation, key), *outcome, was_stored);
+                self.keys.stored().note(operation, key, *outcome, was_stored);
             }
             if operation.is_insert() {
                 self.keys.end_insert(key);

@@ -69,6 +69,7 @@ use crate::replica::index::IndexUpkeep;
 use crate::replica::sizes::SizeUpkeep;
 use crate::replica::trees::TreeUpkeep;
 use crate::replica::vnodes::Retirement;
+use crate::runtime::RuntimeSeams;
 use crate::runtime::instruments::{Instruments, PlantedBug};
 use crate::runtime::opened::Opened;
 use crate::runtime::process::Process;
@@ -219,7 +220,7 @@ impl Node {
         let doubts = seams.doubts;
         let directory = Directory::new(&*store);
         let mut opened = directory
-            .open(&settings.id, settings.durability, &random, (release, clock.wall_ms()))
+            .open(&settings.id, settings.durability, &random, release, clock.wall_ms())
             .await?;
         if has_lost_data && opened.previous.is_none() {
             return Err(StartError::LostIdentity);
@@ -231,11 +232,10 @@ impl Node {
             // vnodes as incomplete itself.
             end.position = u64::MAX;
         }
-        let of_process = (release, process, instruments);
-        let outside = (clock, random, seams.admin);
-        let seen = (metrics, seams.tracer);
-        let runtime = Runtime::new(settings, opened, outside, seen, of_process);
-        let runtime = Arc::new(runtime);
+        let Seams { admin, tracer, .. } = seams;
+        let supplied =
+            RuntimeSeams { clock, random, admin, metrics, tracer, release, process, instruments };
+        let runtime = Arc::new(Runtime::new(settings, opened, supplied));
         let layout = Arc::new(CurrentLayout::new(&runtime));
         let disk = Arc::new(Disk::new(&runtime, Arc::clone(&store)));
         let replica = Arc::new(Replica::open(&runtime, &layout, &disk).await?);

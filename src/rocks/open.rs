@@ -59,7 +59,7 @@ pub(super) fn open(
     let database = loop {
         // A damaged file must not be compacted before it is replaced, and a full disk has no room for compactions.
         let merging = if damaged.is_empty() && !is_full { Merging::Allowed } else { Merging::Held };
-        let open = |mode| open_with(inventory, options, shared, (mode, merging), &values);
+        let open = |mode| open_with(inventory, options, shared, mode, merging, &values);
         match open_with_log(dir, open)? {
             Ok(database) if damaged.is_empty() => {
                 salvage::clear(dir).map_err(|error| io_error(dir, &error))?;
@@ -207,7 +207,8 @@ fn open_with(
     inventory: &Inventory,
     options: &RocksOptions,
     shared: &SharedOptions,
-    (recovery, merging): (DBRecoveryMode, Merging),
+    recovery: DBRecoveryMode,
+    merging: Merging,
     values: &Arc<ValueFiles>,
 ) -> Result<Database, rocksdb::Error> {
     let dir = inventory.folder.held();

@@ -88,12 +88,11 @@ pub async fn accept(invitation: &Invitation, settings: &Settings) -> anyhow::Res
     };
     let Certified { certificate, authority } = redeem(invitation, &redemption).await?;
     let key = key.to_pem();
-    let authority =
-        proven((&certificate, &key), &authority, (&invitation.node, &invitation.authority))
-            .context("the responding node is not in the cluster that the invitation names")?;
+    let authority = proven(&certificate, &key, &authority, &invitation.node, &invitation.authority)
+        .context("the responding node is not in the cluster that the invitation names")?;
     let mark = mark_of(&invitation.id);
     let basics = basics(invitation);
-    let keep = move || keep(&dir, (&mark, basics), &[&certificate, &key, &authority]);
+    let keep = move || keep(&dir, &mark, basics, &[&certificate, &key, &authority]);
     tokio::task::spawn_blocking(keep).await??;
     tracing::info!(node = %invitation.node, "the invitation was redeemed: this node has a certificate");
     Ok(())
@@ -193,11 +192,7 @@ async fn redeem(invitation: &Invitation, redemption: &Redemption) -> anyhow::Res
 
 /// Stores the certificates, the key and the settings. The settings are written last, so that they never refer to files
 /// that are missing.
-fn keep(
-    dir: &Path,
-    (mark, mut settings): (&str, toml::Table),
-    pem: &[&str; 3],
-) -> anyhow::Result<()> {
+fn keep(dir: &Path, mark: &str, mut settings: toml::Table, pem: &[&str; 3]) -> anyhow::Result<()> {
     let files = files_in(dir);
     let names = [("certificate", PUBLIC), ("key", SECRET), ("authority", PUBLIC)];
     let paths = [&files.0.certificate, &files.0.key, &files.1];

@@ -181,7 +181,7 @@ impl Client {
         let ClientAnswer::Read(answer) = answer else { unreachable!("expected a read response") };
         let is_answered = answer.is_ok();
         let outcome = match *answer {
-            Ok(answer) => self.take_read(step, number, (&answer, begun_ms)),
+            Ok(answer) => self.take_read(step, number, &answer, begun_ms),
             Err(OperationError::NotReady(why)) => ClientOutcome::Failed(why),
             Err(error) => ClientOutcome::Failed(error.to_string()),
         };
@@ -193,7 +193,8 @@ impl Client {
         &mut self,
         step: &Step,
         number: usize,
-        (answer, begun_ms): (&GetAnswer, u64),
+        answer: &GetAnswer,
+        begun_ms: u64,
     ) -> ClientOutcome {
         let key = step.key;
         // The clock may have jumped back during the read. So take the lower of its readings before and after the read.

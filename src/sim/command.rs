@@ -88,7 +88,7 @@ const ALL_FAMILIES: &str = "all";
 
 /// Runs the command. The exit code says whether any property was violated.
 pub fn execute(arguments: &Arguments, measure: Measure) -> ExitCode {
-    let fuzzed = arguments.fuzz.execute((arguments.from, arguments.threads()), measure);
+    let fuzzed = arguments.fuzz.execute(arguments.from, arguments.threads(), measure);
     let outcome = fuzzed.and_then(|fuzzed| match (fuzzed, arguments.seed) {
         (Some(is_good), _) => Ok(is_good),
         (None, Some(seed)) if arguments.shrink => show_shrunk(seed, arguments),
@@ -228,7 +228,7 @@ fn show_one(seed: u64, arguments: &Arguments) -> Result<bool, String> {
         }
         print!("{}", outcome.traced.text);
     }
-    report((arguments.simulated(), seed), &outcome, &options);
+    report(arguments.simulated(), seed, &outcome, &options);
     println!(
         "seed {seed}: {} operations, {} of them answered; {} events; trace {:016x}",
         outcome.operations, outcome.succeeded, outcome.traced.events, outcome.traced.hash
@@ -269,13 +269,13 @@ fn show_shrunk(seed: u64, arguments: &Arguments) -> Result<bool, String> {
         println!("seed {seed} breaks nothing");
         return Ok(true);
     };
-    report((Simulated::Cluster, seed), &shrunk.outcome, &Options { only: shrunk.only, ..options });
+    report(Simulated::Cluster, seed, &shrunk.outcome, &Options { only: shrunk.only, ..options });
     println!("shrunk in {} runs", shrunk.runs);
     Ok(false)
 }
 
 /// Prints the violations, and the command that reproduces them.
-fn report((simulated, seed): (Simulated, u64), outcome: &RunOutcome, options: &Options) {
+fn report(simulated: Simulated, seed: u64, outcome: &RunOutcome, options: &Options) {
     for violation in &outcome.violations {
         println!("\nseed {seed} breaks {}:\n{}", violation.property, violation.text);
     }
@@ -372,7 +372,7 @@ fn play_all(
                         total.failed.push(seed);
                         total.failed.sort_unstable();
                         bar.set_message(format!("({} failed)", total.failed.len()));
-                        bar.suspend(|| report((simulated, seed), &outcome, options));
+                        bar.suspend(|| report(simulated, seed, &outcome, options));
                     }
                     drop(total);
                     bar.inc(1);

@@ -177,14 +177,13 @@ impl Shared {
                 12..16 if key + 1 == EDITED_KEYS && world.common.sites.is_some() => {}
                 12..16 => self.put_back(node, key, random.random()).await,
                 16 if key % 2 == 1 => {
-                    self.send(key, level, (true, None), random.random()).await;
+                    self.send(key, level, true, None, random.random()).await;
                 }
                 17..22 => {
-                    let burst =
-                        (0..4).map(|_| self.send(key, level, (false, None), random.random()));
+                    let burst = (0..4).map(|_| self.send(key, level, false, None, random.random()));
                     join_all(burst).await;
                 }
-                _ if self.send(key, level, (false, Some(sender)), random.random()).await => {}
+                _ if self.send(key, level, false, Some(sender), random.random()).await => {}
                 _ => sender = Sender(random.random()),
             }
         }
@@ -245,7 +244,8 @@ impl Shared {
         &self,
         key: usize,
         level: Level,
-        (is_delete, sender): (bool, Option<Sender>),
+        is_delete: bool,
+        sender: Option<Sender>,
         seed: u64,
     ) -> bool {
         let mut random = StdRng::seed_from_u64(seed);

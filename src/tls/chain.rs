@@ -20,7 +20,8 @@ pub(super) fn check(
     node: &NodeId,
     own: Read<'_>,
     authority: Read<'_>,
-    (judge, now): (&NodeJudge, UnixTime),
+    judge: &NodeJudge,
+    now: UnixTime,
 ) -> Result<(), TlsError> {
     let (source, chain) = own;
     let flawed = |index, flaw| TlsError::Flawed(Box::new(Which::new(source, chain, index)), flaw);

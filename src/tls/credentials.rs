@@ -331,7 +331,7 @@ impl Present {
         let judge = NodeJudge::new(Arc::clone(&roots), revoked.clone());
         if let Some(source) = &source {
             let own = (&files.peers.certificate.as_path().into(), &*for_peers.certified.cert);
-            chain::check(&files.node, own, (source, &authority), (&judge, now))?;
+            chain::check(&files.node, own, (source, &authority), &judge, now)?;
         }
         let clients = ClientJudge::new(&roots);
         let not_after = for_clients.subject.not_after.min(for_peers.subject.not_after);

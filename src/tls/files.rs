@@ -127,14 +127,20 @@ impl Contents {
         else {
             return Ok(None);
         };
-        Authority::open(authority, self.of(authority), (key, self.of(key))).map(Some)
+        Authority::open(authority, self.of(authority), key, self.of(key)).map(Some)
     }
 
     /// Parses a certificate and its key, and checks that they match and are valid at `now`.
     pub(super) fn pair(&self, files: &PairFiles, now: i64) -> Result<Pair, TlsError> {
         let PairFiles { certificate, key } = files;
-        let certificates = (&certificate.as_path().into(), self.of(certificate));
-        Pair::parse(certificates, (&key.as_path().into(), self.of(key)), now)
+
+        Pair::parse(
+            &certificate.as_path().into(),
+            self.of(certificate),
+            &key.as_path().into(),
+            self.of(key),
+            now,
+        )
     }
 }
 
@@ -224,8 +230,10 @@ pub(super) struct Pair {
 
 impl Pair {
     pub(super) fn parse(
-        (source, certificate): (&Source, &[u8]),
-        (key_source, key): (&Source, &[u8]),
+        source: &Source,
+        certificate: &[u8],
+        key_source: &Source,
+        key: &[u8],
         now: i64,
     ) -> Result<Self, TlsError> {
         let chain = certificates(source, certificate)?;

@@ -129,11 +129,7 @@ impl Authority {
     ///
     /// # Errors
     /// [`TlsError::NoKey`], or `TlsError::Mismatch` if no certificate matches the key.
-    pub fn open(
-        path: &Path,
-        pem: &[u8],
-        (key_path, key): (&Path, &[u8]),
-    ) -> Result<Self, TlsError> {
+    pub fn open(path: &Path, pem: &[u8], key_path: &Path, key: &[u8]) -> Result<Self, TlsError> {
         let pair = PrivateKeyDer::from_pem_slice(without_mark(key)).ok();
         let pair = pair.and_then(|key| KeyPair::try_from(&key).ok());
         let key = pair.ok_or_else(|| TlsError::NoKey(key_path.into(), Instead::of_key(key)))?;

@@ -25,14 +25,15 @@ const PEM_WIDTH: usize = 64;
 /// # Errors
 /// The first check that fails.
 pub fn proven(
-    (certificate, key): (&str, &str),
+    certificate: &str,
+    key: &str,
     authority: &str,
-    (node, fingerprints): (&NodeId, &[Fingerprint]),
+    node: &NodeId,
+    fingerprints: &[Fingerprint],
 ) -> Result<String, TlsError> {
     let now = UnixTime::now();
     let source = &Source::Response;
-    let pair =
-        Pair::parse((source, certificate.as_bytes()), (source, key.as_bytes()), seconds(now))?;
+    let pair = Pair::parse(source, certificate.as_bytes(), source, key.as_bytes(), seconds(now))?;
     let mut known = certificates(source, authority.as_bytes())?;
     known.retain(|one| fingerprints.contains(&fingerprint(one)));
     if known.is_empty() {
@@ -40,7 +41,7 @@ pub fn proven(
     }
     let judge = NodeJudge::new(Arc::new(roots(source, &known)?), Revoked::default());
     let own = (source, &*pair.certified.cert);
-    chain::check(node, own, (source, &known), (&judge, now)).map_err(|error| match error {
+    chain::check(node, own, (source, &known), &judge, now).map_err(|error| match error {
         TlsError::Flawed(_, Flaw::OtherNode { .. }) => error,
         // The other errors advise fixing a file, but no file is involved here.
         _ => TlsError::OtherFingerprint,

@@ -41,8 +41,10 @@ pub fn client(
         let PairFiles { certificate, key } = files;
         let now = UnixTime::now().as_secs().cast_signed();
         Pair::parse(
-            (&certificate.as_path().into(), &read(certificate)?),
-            (&key.as_path().into(), &read(key)?),
+            &certificate.as_path().into(),
+            &read(certificate)?,
+            &key.as_path().into(),
+            &read(key)?,
             now,
         )
     });

@@ -89,7 +89,7 @@ pub(crate) async fn prepare(run: &Run) -> anyhow::Result<()> {
             "the bucket {bucket} lacks the properties that verify needs: name another one with --bucket"
         );
         ensure!(
-            list(run, kind, "", (deadline, 1)).await?.is_empty(),
+            list(run, kind, "", deadline, 1).await?.is_empty(),
             "the bucket {bucket} holds keys, and lacks the properties that verify needs: name another one with --bucket"
         );
         changes.push((bucket, wanted));
@@ -152,7 +152,8 @@ pub(crate) async fn list(
     run: &Run,
     kind: BucketKind,
     prefix: &str,
-    (deadline, enough): (Instant, usize),
+    deadline: Instant,
+    enough: usize,
 ) -> anyhow::Result<Vec<Item>> {
     let bucket = run.bucket(kind);
     let mut items = Vec::new();
@@ -189,7 +190,7 @@ async fn clean_bucket(run: &Run, kind: BucketKind) -> anyhow::Result<()> {
     let bucket = run.bucket(kind);
     let deadline = Instant::now() + PATIENCE;
     for round in 0.. {
-        let items = list(run, kind, RUNS, (deadline, usize::MAX)).await?;
+        let items = list(run, kind, RUNS, deadline, usize::MAX).await?;
         let keys = items.into_iter().map(|item| format!("{RUNS}{}", item.key));
         let keys: Vec<String> = keys.filter(is_over).collect();
         if keys.is_empty() {

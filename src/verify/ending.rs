@@ -210,7 +210,7 @@ pub(crate) async fn list_keys(
     deadline: Instant,
 ) -> anyhow::Result<Vec<Item>> {
     let prefix = run.prefix_of(workload);
-    let mut items = buckets::list(run, workload.bucket, &prefix, (deadline, usize::MAX)).await?;
+    let mut items = buckets::list(run, workload.bucket, &prefix, deadline, usize::MAX).await?;
     items.sort_by(|one, other| one.key.cmp(&other.key));
     items.dedup();
     Ok(items)

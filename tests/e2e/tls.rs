@@ -50,7 +50,7 @@ async fn knock(peer: SocketAddr, shown: Option<&PairFiles>) -> io::Result<String
 async fn expired(certificates: &Certificates, name: &str) -> PairFiles {
     let PairFiles { certificate, key } = certificates.pair("authority");
     let read = |path: &Path| fs::read(path).expect("readable");
-    let authority = Authority::open(&certificate, &read(&certificate), (&key, &read(&key)));
+    let authority = Authority::open(&certificate, &read(&certificate), &key, &read(&key));
     let key = PrivateKey::generate().expect("random");
     let wanted = Wanted { kind: Kind::Node, name, addresses: &[], days: 0 };
     let issued = authority.expect("a pair").issue(&wanted, &key.public()).expect("issued");
@@ -183,7 +183,7 @@ async fn load(client: reqwest::Client, nodes: Vec<SocketAddr>, told: Arc<Told>) 
 }
 
 /// Gives every node new settings and restarts it, one after the other.
-async fn restart_all(secured: &mut Secured, told: &Told, (auth, plain): (&str, &str)) {
+async fn restart_all(secured: &mut Secured, told: &Told, auth: &str, plain: &str) {
     for i in 0..3 {
         let id = secured.cluster.nodes[i].id.clone();
         let tls = secured.certificates.cert(&["node", &id, "--force"]).await;
@@ -216,10 +216,10 @@ async fn a_running_cluster_moves_to_tls_and_to_tokens_node_by_node() {
         rounds: AtomicUsize::new(0),
     });
     let load = tokio::spawn(load(client.clone(), secured.cluster.http_all(), Arc::clone(&told)));
-    restart_all(&mut secured, &told, ("off", "plain = true\n")).await;
+    restart_all(&mut secured, &told, "off", "plain = true\n").await;
     told.has_tls.store(true, Ordering::SeqCst);
     told.progress().await;
-    restart_all(&mut secured, &told, ("warn", "")).await;
+    restart_all(&mut secured, &told, "warn", "").await;
 
     let wanted = r#"{"name": "app", "rights": ["read", "write"], "buckets": ["moving"]}"#;
     let (status, made) = secured.ask(1, Method::POST, "/v1/tokens", wanted).await;
@@ -227,7 +227,7 @@ async fn a_running_cluster_moves_to_tls_and_to_tokens_node_by_node() {
     let made: serde_json::Value = serde_json::from_str(&made).expect("JSON");
     told.token.set(made["secret"].as_str().expect("a secret").to_owned()).expect("set once");
     told.progress().await;
-    restart_all(&mut secured, &told, ("enforce", "")).await;
+    restart_all(&mut secured, &told, "enforce", "").await;
     for i in 0..3 {
         let answer = client.get(secured.url(i, "/v1/kv/moving/key-0")).send().await;
         assert_eq!(answer.expect("an answer").status(), 401, "without a token");

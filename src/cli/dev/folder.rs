@@ -179,7 +179,7 @@ impl Folder {
         let data_dir = data_dir.to_str().context("the path of --data-dir must be UTF-8")?;
         let pid_file = self.pid(node);
         let pid_file = pid_file.to_str().context("the path of --data-dir must be UTF-8")?;
-        fs::write(&file, settings_of(node, plan, (data_dir, pid_file))?)
+        fs::write(&file, settings_of(node, plan, data_dir, pid_file)?)
             .with_context(|| format!("can't write {}", file.display()))
     }
 }
@@ -276,7 +276,8 @@ fn check_settings(file: &Path, node: &NodePlan, data_dir: &Path) -> anyhow::Resu
 fn settings_of(
     node: &NodePlan,
     plan: &Plan,
-    (data_dir, pid_file): (&str, &str),
+    data_dir: &str,
+    pid_file: &str,
 ) -> anyhow::Result<String> {
     let mut table = toml::Table::new();
     table.insert("id".into(), node.id.clone().into());

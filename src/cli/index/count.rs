@@ -31,7 +31,8 @@ impl TermCount {
     /// Counts as far as time and errors allow.
     pub(super) async fn of(
         client: &Client,
-        (bucket, view): (&Bucket, &BucketView<String>),
+        bucket: &Bucket,
+        view: &BucketView<String>,
         name: &IndexName,
     ) -> Self {
         // Each listed key counts towards the bucket's rate limit. Leave most of that to its users.

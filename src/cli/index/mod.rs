@@ -99,7 +99,7 @@ async fn create(CreateArgs { index, fields, unique, prefix }: CreateArgs) -> any
         BuildEnd::Ready(properties) => properties,
         BuildEnd::Failed(why) => return Err(why),
     };
-    let count = TermCount::of(&client, (bucket, &before), name).await;
+    let count = TermCount::of(&client, bucket, &before, name).await;
     if of.json {
         output::write_json(&properties)?;
         tell!("starling: {}", count.describe());

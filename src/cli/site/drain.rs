@@ -56,7 +56,8 @@ impl Lag {
 /// of the writes that may stay behind, where a pull is stuck or the caller does not wait.
 pub(crate) async fn drain(
     client: &Client,
-    (sites, only): (&SiteNames, Option<&Bucket>),
+    sites: &SiteNames,
+    only: Option<&Bucket>,
     waits: bool,
 ) -> anyhow::Result<()> {
     let begun = Instant::now();
@@ -65,7 +66,7 @@ pub(crate) async fn drain(
     client.get_patiently::<SitesView>(SITES_PATH).await?;
     let check = async || {
         let waited = begun.elapsed();
-        let lags = lags(&read(&polling::fetch(client, SITES_PATH).await?)?, (sites, only), waited);
+        let lags = lags(&read(&polling::fetch(client, SITES_PATH).await?)?, sites, only, waited);
         let since =
             |lag: &Lag| stuck_since.get(&lag.direction).copied().unwrap_or_else(Instant::now);
         let stuck =
@@ -89,11 +90,7 @@ pub(crate) async fn drain(
     Ok(())
 }
 
-fn lags(
-    view: &SitesView,
-    (sites, only): (&SiteNames, Option<&Bucket>),
-    waited: Duration,
-) -> Vec<Lag> {
+fn lags(view: &SitesView, sites: &SiteNames, only: Option<&Bucket>, waited: Duration) -> Vec<Lag> {
     let mut lags = Vec::new();
     for (name, site) in view.sites.iter().filter(|(name, _)| sites.contains(*name)) {
         for (bucket, pull) in

@@ -55,5 +55,5 @@ pub(crate) async fn drain_others(
     if dropped.is_empty() {
         return Ok(());
     }
-    drain(client, (&dropped, Some(bucket)), waits).await
+    drain(client, &dropped, Some(bucket), waits).await
 }

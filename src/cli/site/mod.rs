@@ -150,7 +150,7 @@ async fn remove(args: &RemoveSiteArgs) -> anyhow::Result<()> {
         };
         consent::ask(&format!("remove site {name}. {effect}")).await?;
     }
-    drain::drain(&client, (&[name.clone()].into(), None), !args.no_wait).await?;
+    drain::drain(&client, &[name.clone()].into(), None, !args.no_wait).await?;
     change(client.request("DELETE", &path(name))).await?;
     Ok(output::write_line(&format!("removed site {name}"))?)
 }

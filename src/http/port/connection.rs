@@ -87,7 +87,8 @@ pub(super) struct Guest {
 pub(super) async fn drive(
     api: Api,
     protocol: http1::Builder,
-    (stream, guest): (impl Stream, Guest),
+    stream: impl Stream,
+    guest: Guest,
     mut stop: watch::Receiver<bool>,
 ) {
     let app = &api.app;
@@ -134,7 +135,7 @@ pub(super) async fn drive(
     })
     .await;
     let parts = connection.into_parts();
-    leave(app, &exchanges, parts.io.into_stream(), (end, &parts.read_buf)).await;
+    leave(app, &exchanges, parts.io.into_stream(), end, &parts.read_buf).await;
 }
 
 fn end_of(done: &hyper::Result<()>) -> End {
@@ -189,12 +190,7 @@ async fn exchange(
 }
 
 /// Sends an error if one is due, and closes so that the client can read it.
-async fn leave(
-    app: &App,
-    exchanges: &Exchanges,
-    mut stream: impl Stream,
-    (end, unread): (End, &[u8]),
-) {
+async fn leave(app: &App, exchanges: &Exchanges, mut stream: impl Stream, end: End, unread: &[u8]) {
     let refusal = match (exchanges.refused(), &end) {
         (Some(status), _) => Some(cause(status, unread)),
         (None, End::NotHttp) => Some(cause(StatusCode::BAD_REQUEST, unread)),

@@ -120,7 +120,7 @@ impl Opening {
             _ => {
                 let trouble = self.trouble();
                 let why = trouble.as_deref().unwrap_or(WHY);
-                refusal((Code::NotReady, why), came, &signature)
+                refusal(Code::NotReady, why, came, &signature)
             }
         };
         if is_head {

@@ -72,7 +72,7 @@ impl App {
         let request_id = self.request_id(&head.headers);
         let mut body = RequestBody::new(incoming, &head, self, started);
         let mut call =
-            Call { client: shown.address, ..Call::new(&head, route, (request_id, started)) };
+            Call { client: shown.address, ..Call::new(&head, route, request_id, started) };
         let span = trace::begin(self, &call);
         let timeline = slow::timeline(self, &call);
         let scope =
@@ -240,7 +240,7 @@ impl App {
             wall_ms: self.service.wall_ms(),
             origins: &self.origins,
         };
-        refusal((code, detail), came, &signature)
+        refusal(code, detail, came, &signature)
     }
 
     /// Adds `Date` to a response that bypasses hyper. Hyper adds it to all others.

@@ -38,11 +38,7 @@ impl Signature<'_> {
 }
 
 /// Builds the rejection of a request. `came` has the bytes received so far.
-pub(crate) fn refusal(
-    (code, detail): (Code, &str),
-    came: &[u8],
-    signature: &Signature<'_>,
-) -> Answer {
+pub(crate) fn refusal(code: Code, detail: &str, came: &[u8], signature: &Signature<'_>) -> Answer {
     let request_id = signature.request_id;
     tracing::debug!(%request_id, code = code.name(), detail, "refused before it was read");
     let error_context = ErrorContext { request_id, is_write: true };

@@ -239,7 +239,7 @@ impl Server {
                 let _held = held;
                 let guest =
                     Guest { address: Some(address), newcomer: Some(newcomer), visitor: None };
-                connection::drive(api, protocol, (stream, guest), stopping).await;
+                connection::drive(api, protocol, stream, guest, stopping).await;
             }),
             Some(credentials) => tokio::spawn(async move {
                 let _held = held;
@@ -269,14 +269,14 @@ impl Server {
         tokio::spawn(async move {
             let _held = place;
             let Some(credentials) = credentials else {
-                return part_with(api, protocol, (stream, None), stopping).await;
+                return part_with(api, protocol, stream, None, stopping).await;
             };
             match port::open(stream, None, &credentials, GOODBYE_LINGER).await {
                 Some(Opened::Plain(stream, _)) => {
-                    part_with(api, protocol, (stream, None), stopping).await;
+                    part_with(api, protocol, stream, None, stopping).await;
                 }
                 Some(Opened::Secured(stream, visitor)) => {
-                    part_with(api, protocol, (stream, visitor), stopping).await;
+                    part_with(api, protocol, stream, visitor, stopping).await;
                 }
                 None => api.app.observer.connection_refused(),
             }
@@ -308,11 +308,11 @@ impl Client {
         match opened {
             Some(Opened::Plain(stream, newcomer)) => {
                 let guest = Guest { address, newcomer, visitor: None };
-                Box::pin(connection::drive(api, protocol, (stream, guest), stopping)).await;
+                Box::pin(connection::drive(api, protocol, stream, guest, stopping)).await;
             }
             Some(Opened::Secured(stream, visitor)) => {
                 let guest = Guest { address, newcomer: None, visitor };
-                Box::pin(connection::drive(api, protocol, (stream, guest), stopping)).await;
+                Box::pin(connection::drive(api, protocol, stream, guest, stopping)).await;
             }
             None => {}
         }
@@ -323,13 +323,14 @@ impl Client {
 async fn part_with(
     api: Api,
     protocol: hyper::server::conn::http1::Builder,
-    (stream, visitor): (impl Stream, Option<Visitor>),
+    stream: impl Stream,
+    visitor: Option<Visitor>,
     stopping: watch::Receiver<bool>,
 ) {
     let mut stream = BufReader::new(stream);
     if connection::is_for_operations(&mut stream, GOODBYE_LINGER).await {
         let guest = Guest { address: None, newcomer: None, visitor };
-        let watch = connection::drive(api, protocol, (stream, guest), stopping);
+        let watch = connection::drive(api, protocol, stream, guest, stopping);
         // The timeout frees the slot.
         let _ = timeout(MAX_WATCH, watch).await;
     } else {

@@ -77,7 +77,7 @@ impl App {
         let (head, ()) = request.body(()).expect("a request for a key").into_parts();
         let request_id = RequestId::parse(SOME_ID).expect("the placeholder is a valid id");
         let route = router::find_key(head.uri.path());
-        let call = Call::new(&head, route, (request_id, Instant::now()));
+        let call = Call::new(&head, route, request_id, Instant::now());
         let mut answer = self.finish(&call, Err(App::overloaded(limit)));
         self.date(&mut answer);
         encode(&answer)

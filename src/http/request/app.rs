@@ -181,7 +181,8 @@ impl<'a> Call<'a> {
     pub fn new(
         head: &'a Parts,
         route: Option<&'static Route>,
-        (request_id, started): (RequestId, Instant),
+        request_id: RequestId,
+        started: Instant,
     ) -> Self {
         Self {
             head,

@@ -135,8 +135,8 @@ pub(super) async fn change(
         change => app.service.change_bucket(bucket.clone(), change).await?,
     };
     refuse_failed(&view, &declared)?;
-    view.hint = hints::of_change(app, call, (&bucket, &view), &declared, old_ttl).await;
-    Ok(changed((view, goes_on)))
+    view.hint = hints::of_change(app, call, &bucket, &view, &declared, old_ttl).await;
+    Ok(changed(view, goes_on))
 }
 
 /// `PATCH /v1/buckets/{bucket}?accept_loss=`: changes only the properties that the body names, and answers as a PUT does.
@@ -160,8 +160,8 @@ pub(super) async fn patch(
         false => app.service.patch_bucket(bucket.clone(), patch).await?,
     };
     refuse_failed(&view, &declared)?;
-    view.hint = hints::of_change(app, call, (&bucket, &view), &declared, old_ttl).await;
-    Ok(changed((view, goes_on)))
+    view.hint = hints::of_change(app, call, &bucket, &view, &declared, old_ttl).await;
+    Ok(changed(view, goes_on))
 }
 
 /// Fails a change if the build of an index that it has declared has found duplicates.
@@ -195,10 +195,10 @@ pub(super) async fn drop_bucket(app: &App, call: &mut Call<'_>) -> Result<Answer
     query::none(call.head.uri.query())?;
     let view = app.service.drop_bucket(bucket).await?;
     let goes_on = view.dropping.is_some();
-    Ok(changed((view, goes_on)))
+    Ok(changed(view, goes_on))
 }
 
-fn changed((view, goes_on): (BucketView, bool)) -> Answer {
+fn changed(view: BucketView, goes_on: bool) -> Answer {
     let mut answer = answer::json(&view);
     if goes_on {
         *answer.status_mut() = StatusCode::ACCEPTED;

@@ -15,7 +15,8 @@ impl Access {
     pub(crate) async fn invite(
         self: &Arc<Self>,
         id: InvitationId,
-        (node, key): (NodeId, [u8; 32]),
+        node: NodeId,
+        key: [u8; 32],
         now_ms: u64,
     ) -> Result<u64, TopologyError> {
         let expires_ms = now_ms + INVITED_FOR_MS;

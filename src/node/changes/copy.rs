@@ -76,7 +76,7 @@ impl Asking<'_> {
         let (digests, next) = self
             .changes
             .coordinator
-            .list_digests(self.layout, &self.terms, (self.bucket, Level::Quorum), at, limit)
+            .list_digests(self.layout, &self.terms, self.bucket, Level::Quorum, at, limit)
             .await?;
         position.phase = next.map_or(FeedPhase::Behind, |next| FeedPhase::Copying(next.to_text()));
         Ok(Some(digests))

@@ -306,7 +306,7 @@ impl FeedReader {
             SharedRound::Log(round) => return Ok(self.stride_in_log(round, position)),
         };
         let wanted = if self.audience == Audience::Site { Wanted::Keys } else { Wanted::Values };
-        let page = finished.round.page(&position.stamps, (prefix, wanted), *limit);
+        let page = finished.round.page(&position.stamps, prefix, wanted, *limit);
         let Some(mut page) = page.filter(|_| finished.origin == position.origin) else {
             return Ok(None);
         };

@@ -46,7 +46,7 @@ pub(super) trait Fetched: Mergeable + Default + Send {
     }
 }
 
-fn read(path: &KeyPath, vnode: VnodeId, (want, part): (Want, Part), hinted: bool) -> Question {
+fn read(path: &KeyPath, vnode: VnodeId, want: Want, part: Part, hinted: bool) -> Question {
     let part = if want == Want::Full { part } else { Part::Digest };
     let path = path.clone();
     let table = vnode.table;
@@ -95,7 +95,7 @@ impl Fetched for ReadRecord {
     const REPAIRS: bool = true;
 
     fn request(path: &KeyPath, vnode: VnodeId, want: Want, hinted: bool) -> Question {
-        read(path, vnode, (want, Part::Record), hinted)
+        read(path, vnode, want, Part::Record, hinted)
     }
 
     fn parse(_: &KeyPath, answer: CallAnswer) -> Result<Self, PeerFailure> {
@@ -148,7 +148,7 @@ impl Fetched for ReadOutline {
     type Subject = KeyPath;
 
     fn request(path: &KeyPath, vnode: VnodeId, want: Want, hinted: bool) -> Question {
-        read(path, vnode, (want, Part::Outline), hinted)
+        read(path, vnode, want, Part::Outline, hinted)
     }
 
     fn parse(_: &KeyPath, answer: CallAnswer) -> Result<Self, PeerFailure> {
@@ -173,7 +173,7 @@ impl Fetched for Summary {
     const DIGESTS: bool = false;
 
     fn request(path: &KeyPath, vnode: VnodeId, want: Want, hinted: bool) -> Question {
-        read(path, vnode, (want, Part::Heads), hinted)
+        read(path, vnode, want, Part::Heads, hinted)
     }
 
     fn parse(_: &KeyPath, answer: CallAnswer) -> Result<Self, PeerFailure> {

@@ -133,7 +133,8 @@ impl Coordinator {
         layout: &Layout,
         get: &Get,
         plan: &StalenessPlan,
-        (record, time_ms): (&Record, u64),
+        record: &Record,
+        time_ms: u64,
     ) -> ReadFreshness {
         let planted_date =
             |bug| self.runtime.instruments.has(bug).then(|| self.runtime.clock.steady());

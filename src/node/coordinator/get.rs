@@ -291,7 +291,7 @@ impl Coordinator {
         time_ms: u64,
         reached: Reached,
     ) -> Result<GetAnswer, OperationError> {
-        let freshness = self.conclude(layout, get, staleness, (record, time_ms));
+        let freshness = self.conclude(layout, get, staleness, record, time_ms);
         let has_rivals = record.versions().len() > 1;
         let view =
             RecordView::of(record, self.layout.read_policy(layout, &get.path.bucket), time_ms);

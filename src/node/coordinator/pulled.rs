@@ -135,7 +135,8 @@ impl Coordinator {
         &self,
         layout: &Layout,
         terms: &CallOptions,
-        (records, level): (Vec<(KeyPath, Bytes)>, Level),
+        records: Vec<(KeyPath, Bytes)>,
+        level: Level,
         numbers: &mut PurgeNumbers,
     ) -> Result<(), PulledMergeError> {
         let mut calls = Calls::new(&self.peers, terms.clone(), records.len());

@@ -117,7 +117,8 @@ impl<'a> Directory<'a> {
         node: &NodeId,
         durability: Durability,
         random: &Randomness,
-        (release, now_ms): (Release, u64),
+        release: Release,
+        now_ms: u64,
     ) -> Result<Opened, DirectoryError> {
         let sequence = self.store.last_sequence();
         self.check_format(release).await?;

@@ -72,7 +72,7 @@ mod tests {
         let id = NodeId::new("a").expect("valid");
         let random = Randomness::from_seed(7);
         let directory = Directory::new(store);
-        let opened = directory.open(&id, Durability::Sync, &random, (release, now_ms)).await;
+        let opened = directory.open(&id, Durability::Sync, &random, release, now_ms).await;
         let opened = opened.expect("it is read");
         directory.count_start(&opened).await.expect("it is kept");
         opened.upgraded

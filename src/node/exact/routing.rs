@@ -176,7 +176,7 @@ impl Exact {
             }
             tokio::select! {
                 biased;
-                Some((answer, peer, is_relay)) = open.next() => match search.handle_response(&layout, (&peer, is_relay), answer, is_write) {
+                Some((answer, peer, is_relay)) = open.next() => match search.handle_response(&layout, &peer, is_relay, answer, is_write) {
                     Some(Ok(answer)) => {
                         if !is_stale {
                             self.with_route(group, |route| route.leader = Some(disk_of(&peer)));
@@ -309,7 +309,8 @@ impl<'a> LeaderSearch<'a> {
     fn handle_response(
         &mut self,
         layout: &Layout,
-        (peer, is_relay): (&Arc<Peer>, bool),
+        peer: &Arc<Peer>,
+        is_relay: bool,
         answer: Result<ExactAnswer, PeerFailure>,
         is_write: bool,
     ) -> Option<Result<ExactAnswer, OperationError>> {

@@ -70,7 +70,7 @@ impl Node {
             }
             let sorted = match ask {
                 KeyAsk::Read { path, table, part } => {
-                    layout.place(path, table).map(|it| add(&mut reads, (at, count), (it, part)))
+                    layout.place(path, table).map(|it| add(&mut reads, at, count, (it, part)))
                 }
                 KeyAsk::Turn { path, is_over: true, .. } => {
                     self.replica.turns.end([&path], terms.request_id.as_ref());
@@ -81,19 +81,19 @@ impl Node {
                     Err(Refusal::Sick(layout.this().health.notice()))
                 }
                 KeyAsk::Turn { path, table, .. } | KeyAsk::LoneTurn { path, table } => {
-                    layout.place(path, table).map(|it| add(&mut turns, (at, count), it))
+                    layout.place(path, table).map(|it| add(&mut turns, at, count, it))
                 }
                 KeyAsk::Merge { path, table, record }
                 | KeyAsk::MergeFromReserve { path, table, record } => {
-                    layout.place(path, table).map(|it| add(&mut merges, (at, count), (it, record)))
+                    layout.place(path, table).map(|it| add(&mut merges, at, count, (it, record)))
                 }
                 KeyAsk::Mint(forwarded) | KeyAsk::MintAsLastResort(forwarded) => {
                     let write = self.forwarded_write(*forwarded, request_id, terms);
-                    write.map(|write| add(&mut writes, (at, count), (write, None)))
+                    write.map(|write| add(&mut writes, at, count, (write, None)))
                 }
                 KeyAsk::MintAfterRead(forwarded, probed) => {
                     let write = self.forwarded_write(*forwarded, request_id, terms);
-                    write.map(|write| add(&mut writes, (at, count), (write, Some(probed))))
+                    write.map(|write| add(&mut writes, at, count, (write, Some(probed))))
                 }
             };
             sorted.unwrap_or_else(|refusal| replies[at] = Err(refusal));
@@ -360,7 +360,7 @@ fn patience_of(layout: &Layout, coordinator: &NodeId) -> Option<Duration> {
 }
 
 /// Adds the request at a position of a bundle of `count`.
-fn add<T>(of_kind: &mut OfKind<T>, (at, count): (usize, usize), asked: T) {
+fn add<T>(of_kind: &mut OfKind<T>, at: usize, count: usize, asked: T) {
     of_kind.reserve(count - at);
     of_kind.push((at, asked));
 }

@@ -188,8 +188,9 @@ impl Handoff {
         if let Some(peer) = target.as_ref().and_then(|id| layout.peer(id)) {
             let range = hints_for(target.as_ref());
             let is_back = || peer.is_up();
-            let how = (peer.is_up(), is_sweep);
-            let are_brought = self.replay_range(range, how, is_back, &mut pace).await?;
+
+            let are_brought =
+                self.replay_range(range, peer.is_up(), is_sweep, is_back, &mut pace).await?;
             // A delivery may have failed because the target no longer holds the key. Only a sweep goes on to redirect
             // such hints, vnode by vnode.
             if are_brought || !peer.is_up() || !is_sweep {
@@ -232,7 +233,7 @@ impl Handoff {
                 Some(_) => takes.all(|it| it),
                 None => takes.any(|it| it),
             };
-            let are_brought = self.replay_range(range, (are_up, is_sweep), || false, pace).await?;
+            let are_brought = self.replay_range(range, are_up, is_sweep, || false, pace).await?;
             if are_up && !are_brought {
                 // Mark the receivers as refusing only if each is known to have failed: there is only one, or the hint
                 // has no target and so was offered to all. If a hint had to reach several receivers, it is unknown
@@ -260,7 +261,8 @@ impl Handoff {
     async fn replay_range(
         self: &Arc<Self>,
         range: KeyRange,
-        (is_up, is_sweep): (bool, bool),
+        is_up: bool,
+        is_sweep: bool,
         is_back: impl Fn() -> bool,
         pace: &mut Pace,
     ) -> Result<bool, ReadError> {

@@ -353,7 +353,7 @@ impl<'a> Exchange<'a> {
                 let parcel = left.drain(..of_vnodes.min(left.len()));
                 let leaves = parcel
                     .flat_map(|(vnode, leaves)| leaves.into_iter().map(move |leaf| (vnode, leaf)));
-                let parcel = Parcel::new(repair, (at, peer), &self.pace, &advance);
+                let parcel = Parcel::new(repair, at, peer, &self.pace, &advance);
                 together.push(parcel.exchange(leaves.collect()));
             }
             let mut bytes = 0;

@@ -73,7 +73,8 @@ pub(super) struct Delivered {
 impl<'a> Parcel<'a> {
     pub(super) fn new(
         repair: &'a Arc<Repair>,
-        (at, peer): (StateStamp, &'a Arc<Peer>),
+        at: StateStamp,
+        peer: &'a Arc<Peer>,
         pace: &'a Mutex<Pace>,
         advance: &'a (dyn Fn(usize) + Sync),
     ) -> Self {

@@ -212,7 +212,7 @@ impl Replica {
                 Ok(next) if needs_preparing(place, &stored, &next, &pass) => {
                     return Some((key, Halfway::Decided(Box::new((stored, next)))));
                 }
-                Ok(next) => match self.stage(place, (stored, next), terms, &mut pass) {
+                Ok(next) => match self.stage(place, stored, next, terms, &mut pass) {
                     Ok(staged) => Ok(self.add_to(changing, key, staged, &pass.layout)),
                     Err(refusal) => Err(refusal.into()),
                 },
@@ -296,7 +296,7 @@ impl Replica {
         let has_indexes = !layout.state.features.indexes(&place.path.bucket).is_empty();
         let indexed = has_indexes.then(|| stored.record.clone());
         let mut staged =
-            self.stage(place, (stored, next), terms, &mut Pass::begin(self, &changing.guard))?;
+            self.stage(place, stored, next, terms, &mut Pass::begin(self, &changing.guard))?;
         if let Some(before) = indexed.filter(|_| !matches!(staged.act, Act::Nothing)) {
             let records = [&*before, &*staged.changed.record];
             let rows =

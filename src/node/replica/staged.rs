@@ -137,12 +137,13 @@ impl Replica {
     pub(super) fn stage(
         &self,
         place: &Place,
-        (stored, next): (Stored, Next),
+        stored: Stored,
+        next: Next,
         terms: &ChangeOptions,
         pass: &mut Pass<'_>,
     ) -> Result<Staged, Refusal> {
         let before = StoredBytes::of(&place.path.key, &stored.record);
-        let mut staged = self.compute(place, (stored, next), terms, pass)?;
+        let mut staged = self.compute(place, stored, next, terms, pass)?;
         staged.size =
             SizeChange { before, after: StoredBytes::of(&place.path.key, &staged.changed.record) };
         match (terms.when_full, &staged.act) {
@@ -159,12 +160,13 @@ impl Replica {
     fn compute(
         &self,
         place: &Place,
-        (stored, next): (Stored, Next),
+        stored: Stored,
+        next: Next,
         terms: &ChangeOptions,
         pass: &mut Pass<'_>,
     ) -> Result<Staged, Refusal> {
         match next {
-            Next::Write { new, seen } => stage_write(place, stored, (new, seen), terms, pass),
+            Next::Write { new, seen } => stage_write(place, stored, new, seen, terms, pass),
             Next::Merge(received) => Ok(self.stage_merge(place, stored, received, pass)),
             Next::Keep => {
                 if matches!(stored.health, Health::WrongTreeEntry(_)) {
@@ -285,7 +287,8 @@ pub(super) fn needs_preparing(
 fn stage_write(
     place: &Place,
     stored: Stored,
-    (new, seen): (New, Context),
+    new: New,
+    seen: Context,
     terms: &ChangeOptions,
     pass: &mut Pass<'_>,
 ) -> Result<Staged, Refusal> {

@@ -108,14 +108,22 @@ pub(crate) struct Runtime {
     pulse: Pulse,
 }
 
+/// The parts of a runtime that its process supplies.
+pub(crate) struct RuntimeSeams {
+    pub clock: Arc<dyn Clock>,
+    pub random: Randomness,
+    pub admin: Option<Arc<dyn AdminFile>>,
+    pub metrics: Arc<Metrics>,
+    pub tracer: Option<Tracer>,
+    pub release: Release,
+    pub process: Process,
+    pub instruments: Instruments,
+}
+
 impl Runtime {
-    pub(crate) fn new(
-        settings: Arc<Settings>,
-        opened: Opened,
-        (clock, random, admin): (Arc<dyn Clock>, Randomness, Option<Arc<dyn AdminFile>>),
-        (metrics, tracer): (Arc<Metrics>, Option<Tracer>),
-        (release, process, instruments): (Release, Process, Instruments),
-    ) -> Self {
+    pub(crate) fn new(settings: Arc<Settings>, opened: Opened, seams: RuntimeSeams) -> Self {
+        let RuntimeSeams { clock, random, admin, metrics, tracer, release, process, instruments } =
+            seams;
         let starting = Phase::Starting(STARTING.into());
         Self {
             release,

@@ -337,7 +337,7 @@ impl Service for Arc<Node> {
         key: [u8; 32],
     ) -> BoxFuture<'_, Result<u64, TopologyError>> {
         let now_ms = self.runtime.agreed_ms();
-        Box::pin(self.access.invite(id, (node, key), now_ms))
+        Box::pin(self.access.invite(id, node, key, now_ms))
     }
 
     fn invited(&self, id: InvitationId) -> Result<Option<Invited>, OperationError> {

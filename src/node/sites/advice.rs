@@ -33,7 +33,7 @@ impl Sharing {
     ) -> Result<String, TopologyError> {
         let features = &layout.state.features;
         let ask = ReplicationAsk::Describe { count: true };
-        let asked = self.ask_in_time(layout, bucket, (name, features.sites().named(name)?), ask);
+        let asked = self.ask_in_time(layout, bucket, name, features.sites().named(name)?, ask);
         let (theirs, count) = tokio::join!(asked, self.count(layout, bucket));
         let theirs = theirs?;
         let has_exchanged = Some(features.has_exchanged(bucket));
@@ -54,14 +54,14 @@ impl Sharing {
         let terms = self.record_terms(layout);
         let at = CopyPoint::default();
         let listed =
-            self.coordinator.list_digests(layout, &terms, (bucket, Level::Quorum), at, SAMPLE_KEYS);
+            self.coordinator.list_digests(layout, &terms, bucket, Level::Quorum, at, SAMPLE_KEYS);
         let sample = listed.await.ok()?.0.into_iter();
         let paths: Vec<_> =
             sample.map(|(key, _)| KeyPath { bucket: bucket.clone(), key }).collect();
         let is_copied =
             |version: &Version| version.value().is_some_and(|it| it.written().is_some());
         let is_copy = |record: &Record| record.versions().iter().any(is_copied);
-        let read = self.read_run(layout, (&paths, Level::Quorum), is_copy).await.records;
+        let read = self.read_run(layout, &paths, Level::Quorum, is_copy).await.records;
         let copied = keys * read.iter().flatten().count() as u64 / read.len().max(1) as u64;
         Some(KeyCount { keys, copied })
     }

@@ -38,7 +38,8 @@ impl Sharing {
     pub(super) async fn contact(
         &self,
         layout: &Layout,
-        (id, site): (&PullId, &Site),
+        id: &PullId,
+        site: &Site,
         ask: ReplicationAsk,
     ) -> Result<ReplicationResponse, SiteFailure> {
         let clock = &self.parts.runtime.clock;

@@ -195,14 +195,15 @@ impl Sharing {
         name: &SiteName,
         site: &Site,
     ) -> Result<ReplicationResponse, TopologyError> {
-        self.ask_in_time(layout, bucket, (name, site), DESCRIBE).await
+        self.ask_in_time(layout, bucket, name, site, DESCRIBE).await
     }
 
     pub(super) async fn ask_in_time(
         &self,
         layout: &Layout,
         bucket: &Bucket,
-        (name, site): (&SiteName, &Site),
+        name: &SiteName,
+        site: &Site,
         ask: ReplicationAsk,
     ) -> Result<ReplicationResponse, TopologyError> {
         match timeout(DESCRIBE_TIMEOUT, self.links.ask(layout, site, bucket, ask)).await {

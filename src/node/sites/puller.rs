@@ -97,7 +97,7 @@ impl Puller {
         let note = links.notes.get(&id);
         let outcome = if links.rollback.is_halted(layout) {
             // Stay in contact, so that the status can tell whether a rejoin is safe.
-            drop(sharing.contact(layout, (&id, site), DESCRIBE).await);
+            drop(sharing.contact(layout, &id, site, DESCRIBE).await);
             Err(halted())
         } else if links.is_rejoining(layout, &id.bucket) {
             self.rejoin(layout, site).await.map(|()| note.clone().after_rejoin_step())
@@ -122,7 +122,7 @@ impl Puller {
     /// The first pull of a bucket rejoins all its sites. The other pulls wait for that, and share its trouble.
     async fn rejoin(&self, layout: &Layout, site: &Site) -> Result<(), PullTrouble> {
         let pulls = self.sharing.links.pulls_of(layout, &self.id.bucket);
-        let reached = self.sharing.contact(layout, (&self.id, site), DESCRIBE).await;
+        let reached = self.sharing.contact(layout, &self.id, site, DESCRIBE).await;
         if pulls[0].id == self.id {
             return self.sharing.rejoin_page(layout, &pulls).await;
         }
@@ -276,7 +276,7 @@ impl Puller {
     ) -> Result<Fetched, PullTrouble> {
         let keys64 = paths.iter().map(|path| Base64Key(path.key.clone())).collect();
         let ask = ReplicationAsk::Records { keys64 };
-        let response = self.sharing.contact(layout, (&self.id, site), ask).await;
+        let response = self.sharing.contact(layout, &self.id, site, ask).await;
         let size = if response.is_ok() {
             self.fetch_size + self.fetch_size.div_ceil(4)
         } else {
@@ -318,7 +318,7 @@ impl Puller {
         let records =
             paths.into_iter().zip(fetched).filter_map(|(path, record)| Some((path, record?)));
         let terms = self.sharing.record_terms(layout);
-        coordinator.merge_pulled(layout, &terms, (records.collect(), Level::Quorum), numbers).await
+        coordinator.merge_pulled(layout, &terms, records.collect(), Level::Quorum, numbers).await
     }
 
     async fn ask(
@@ -327,7 +327,7 @@ impl Puller {
         site: &Site,
         ask: ReplicationAsk,
     ) -> Result<ReplicationResponse, PullTrouble> {
-        self.accept(layout, site, self.sharing.contact(layout, (&self.id, site), ask).await).await
+        self.accept(layout, site, self.sharing.contact(layout, &self.id, site, ask).await).await
     }
 
     /// Returns a response whose records may be merged. Otherwise explains the problem.
@@ -351,7 +351,7 @@ impl Puller {
             // Find out why: a site that does not share the bucket yet still responds to `Describe`, but a wrong cluster
             // at that address refuses it.
             Err(SiteFailure::Conflict(_)) => {
-                match self.sharing.contact(layout, (&self.id, site), DESCRIBE).await {
+                match self.sharing.contact(layout, &self.id, site, DESCRIBE).await {
                     Err(SiteFailure::Conflict(why)) => Err(PullTrouble::Failing(why)),
                     _ => Err(PullTrouble::Waiting),
                 }

@@ -36,7 +36,8 @@ impl Sharing {
     pub(super) async fn read_run(
         &self,
         layout: &Layout,
-        (paths, level): (&[KeyPath], Level),
+        paths: &[KeyPath],
+        level: Level,
         is_wanted: impl Fn(&Record) -> bool,
     ) -> RecordRun {
         let terms = self.record_terms(layout);

@@ -93,7 +93,8 @@ impl Sharing {
             let listed = self.coordinator.list_digests(
                 layout,
                 &terms,
-                (&id.bucket, Level::All),
+                &id.bucket,
+                Level::All,
                 at.unwrap_or_default(),
                 limit,
             );
@@ -165,7 +166,7 @@ impl Sharing {
         let mut numbers = BTreeMap::new();
         self.coordinator.note_purge_numbers(layout, paths, &mut numbers);
         let RecordRun { records: own, error } =
-            self.read_run(layout, (paths, Level::All), |_| true).await;
+            self.read_run(layout, paths, Level::All, |_| true).await;
         if let Some(error) = error.filter(|_| own.is_empty()) {
             return Err(needs_all_nodes(error));
         }
@@ -210,7 +211,7 @@ impl Sharing {
         self.confirm_epoch(layout).await?;
         let terms = self.record_terms(layout);
         let merged =
-            self.coordinator.merge_pulled(layout, &terms, (changed, Level::All), &mut numbers);
+            self.coordinator.merge_pulled(layout, &terms, changed, Level::All, &mut numbers);
         merged.await.map(|()| count).map_err(needs_all_nodes)
     }
 

@@ -184,7 +184,7 @@ impl Sharing {
         let is_sent =
             |record: &Record| !record.is_absent() && (request.is_check || !record.is_husk());
         let RecordRun { records, error } =
-            self.read_run(layout, (&paths, Level::Quorum), is_sent).await;
+            self.read_run(layout, &paths, Level::Quorum, is_sent).await;
         let unread = match error {
             Some(error @ OperationError::Damaged(_)) => Some(error.to_string()),
             Some(error) if records.is_empty() => return Err(error),

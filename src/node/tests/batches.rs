@@ -15,8 +15,10 @@ type Outcomes = Vec<Result<WriteAnswer, OperationError>>;
 
 /// Writes all keys in one batch. Each write has the given conditions.
 async fn write_if(
-    (world, through): (&World, usize),
-    (keys, value): (&[KeyPath], &'static str),
+    world: &World,
+    through: usize,
+    keys: &[KeyPath],
+    value: &'static str,
     conditions: &[Condition],
     level: Level,
 ) -> Outcomes {
@@ -45,7 +47,7 @@ fn plain(path: &KeyPath, value: &'static str) -> Write {
 }
 
 async fn write(world: &World, through: usize, keys: &[KeyPath], value: &'static str) -> Outcomes {
-    write_if((world, through), (keys, value), &[], Level::Quorum).await
+    write_if(world, through, keys, value, &[], Level::Quorum).await
 }
 
 /// Asserts that a batch reads this value under all keys.
@@ -150,7 +152,7 @@ async fn a_silent_replica_delays_a_batch_but_fails_no_operation() {
     let written = write(&world, 1, &keys, "v").await;
     assert!(written.iter().all(Result::is_ok), "{written:?}");
     assert!(begun.elapsed() < Duration::from_secs(1), "it waits for the silent one");
-    let all = write_if((&world, 2), (&keys, "w"), &[], Level::All).await;
+    let all = write_if(&world, 2, &keys, "w", &[], Level::All).await;
     assert!(all.iter().all(Result::is_err), "{all:?}");
     world.network.heal_all();
     let is_everywhere = |world: &World| keys.iter().all(|key| world.is_everywhere(key));
@@ -164,7 +166,7 @@ async fn a_failed_condition_affects_only_its_own_operation() {
     let (there, new) = keys.split_at(20);
     assert!(write(&world, 1, there, "old").await.iter().all(Result::is_ok));
     let condition = [Condition::NothingLive];
-    let written = write_if((&world, 2), (&keys, "new"), &condition, Level::Quorum).await;
+    let written = write_if(&world, 2, &keys, "new", &condition, Level::Quorum).await;
     for (index, written) in written.iter().enumerate() {
         let is_refused = matches!(written, Err(OperationError::PreconditionFailed { .. }));
         assert_eq!((is_refused, written.is_ok()), (index < 20, index >= 20), "{written:?}");
@@ -203,8 +205,7 @@ async fn a_batch_needs_few_messages_with_conditions_and_with_a_node_down() {
     world.settle().await;
     let keys = keys(300);
     let before = calls(&world, 2);
-    let written =
-        write_if((&world, 1), (&keys, "v"), &[Condition::NothingLive], Level::Quorum).await;
+    let written = write_if(&world, 1, &keys, "v", &[Condition::NothingLive], Level::Quorum).await;
     assert!(written.iter().all(Result::is_ok), "{written:?}");
     let asked = calls(&world, 2) - before;
     assert!(asked < 20.0, "{asked} messages for 300 writes");
@@ -247,7 +248,7 @@ async fn a_batch_reads_more_bytes_than_fit_into_one_message() {
 async fn a_batch_read_hides_and_repairs_a_damaged_record() {
     let world = World::new(3).started().await;
     let keys = keys(10);
-    write_if((&world, 1), (&keys, "v"), &[], Level::All).await;
+    write_if(&world, 1, &keys, "v", &[], Level::All).await;
     let (vnode, _) = world.member(1).node.place_of(&keys[3]).expect("it serves");
     let store = &world.member(1).store;
     let damaged = Bytes::from_static(b"no record");

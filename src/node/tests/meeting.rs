@@ -31,7 +31,8 @@ async fn send(
     world: &World,
     through: usize,
     key: &KeyPath,
-    (body, intent): (&str, Option<Intent>),
+    body: &str,
+    intent: Option<Intent>,
     conditions: Vec<Condition>,
 ) -> Result<WriteAnswer, OperationError> {
     world.member(through).node.write(write(key, (body, intent), conditions)).await
@@ -183,13 +184,13 @@ async fn writes_go_on_while_the_first_replica_is_silent_or_its_clock_is_ahead() 
     let keys: Vec<KeyPath> = (0..12).map(|i| path("b", &format!("key-{i}"))).collect();
     world.clock(1).set_ahead(60_000);
     for (i, key) in keys.iter().enumerate() {
-        let ahead = send(&world, i % 3 + 1, key, ("ahead", intent(1)), Vec::new()).await;
+        let ahead = send(&world, i % 3 + 1, key, "ahead", intent(1), Vec::new()).await;
         ahead.expect("all are up");
     }
     world.network.isolate(&address(1));
     world.settle().await;
     for key in &keys {
-        let silent = send(&world, 2, key, ("silent", intent(2)), Vec::new()).await;
+        let silent = send(&world, 2, key, "silent", intent(2), Vec::new()).await;
         silent.expect("two are up");
         assert_eq!(world.values(3, key).await, ["silent"]);
     }
@@ -204,7 +205,7 @@ async fn a_write_that_is_sent_again_has_no_second_effect() {
         let world = &world;
         async move {
             let nothing = vec![Condition::NothingLive];
-            send(world, through, &key, ("mine", intent(7)), nothing).await
+            send(world, through, &key, "mine", intent(7), nothing).await
         }
     };
     let first = claim(1, &key).await.expect("it is free");
@@ -214,7 +215,7 @@ async fn a_write_that_is_sent_again_has_no_second_effect() {
         assert!(again.is_replay && again.version == first.version && again.set == first.set);
     }
     let other = Some(Intent { key: 7, request: 2 });
-    let reused = send(&world, 2, &key, ("else", other), Vec::new()).await;
+    let reused = send(&world, 2, &key, "else", other, Vec::new()).await;
     assert!(matches!(reused, Err(OperationError::KeyReused)), "{reused:?}");
 
     world.put(3, &key, "later").ok().await;
@@ -227,12 +228,7 @@ async fn a_write_that_is_sent_again_has_no_second_effect() {
 }
 
 /// Makes `minter`, one of `size` nodes, mint a write that no other node stores.
-async fn mint_alone(
-    world: &World,
-    (minter, size): (usize, usize),
-    key: &KeyPath,
-    sending: Sending,
-) {
+async fn mint_alone(world: &World, minter: usize, size: usize, key: &KeyPath, sending: Sending) {
     let others = (1..=size).filter(|i| *i != minter);
     others.for_each(|i| world.member(i).store.fail_next_commit(CommitFault::NotApplied));
     let failed = send_at(world, minter, key, ("v", intent(3)), sending).await;
@@ -246,8 +242,8 @@ async fn a_replay_is_acknowledged_only_once_the_write_has_reached_its_level() {
         World::new(3).configure(|settings| settings.hints.max_bytes = 0).started().await;
     world.settle().await;
     let key = path("b", "k");
-    mint_alone(&world, (1, 3), &key, Sending::At(Level::Quorum)).await;
-    let again = send(&world, 2, &key, ("v", intent(3)), Vec::new()).await;
+    mint_alone(&world, 1, 3, &key, Sending::At(Level::Quorum)).await;
+    let again = send(&world, 2, &key, "v", intent(3), Vec::new()).await;
     assert!(again.expect("a quorum is there").is_replay);
     world.crash(1);
     world.take_disk(1);
@@ -260,7 +256,7 @@ async fn a_replay_at_all_counts_no_replica_that_refused_it() {
     let world = World::new(3).configure(|settings| settings.hints.max_bytes = 0).started().await;
     world.settle().await;
     let key = path("b", "k");
-    mint_alone(&world, (1, 3), &key, Sending::At(Level::All)).await;
+    mint_alone(&world, 1, 3, &key, Sending::At(Level::All)).await;
     // Here the replica that refuses the write, node 3, is also the coordinator.
     world.member(3).store.fail_next_commit(CommitFault::NotApplied);
     let again = send_at(&world, 3, &key, ("v", intent(3)), Sending::At(Level::All)).await;
@@ -276,7 +272,7 @@ async fn a_sloppy_replay_is_answered_only_once_fallbacks_keep_the_write() {
     let (_, replicas) = world.member(1).node.place_of(&key).expect("it serves");
     let numbered = |node: &NodeId| (1..=5).find(|i| id(*i) == *node);
     let held: Vec<usize> = replicas.iter().filter_map(numbered).collect();
-    mint_alone(&world, (held[0], 5), &key, Sending::Sloppily).await;
+    mint_alone(&world, held[0], 5, &key, Sending::Sloppily).await;
     world.crash(held[1]);
     world.crash(held[2]);
     world.settle().await;
@@ -325,11 +321,11 @@ async fn a_sloppy_replay_does_not_count_a_fallback_twice() {
 async fn an_idempotency_key_is_forgotten_after_a_day() {
     let world = World::new(3).without_clock_votes().started().await;
     let key = path("b", "k");
-    let first = send(&world, 1, &key, ("v", intent(3)), Vec::new()).await.expect("all are up");
+    let first = send(&world, 1, &key, "v", intent(3), Vec::new()).await.expect("all are up");
     (1..=3).for_each(|i| world.clock(i).set_ahead(25 * 3_600_000));
-    let second = send(&world, 2, &key, ("v", intent(3)), Vec::new()).await.expect("all are up");
+    let second = send(&world, 2, &key, "v", intent(3), Vec::new()).await.expect("all are up");
     assert!(!second.is_replay && second.version != first.version);
-    let third = send(&world, 3, &key, ("v", intent(3)), Vec::new()).await.expect("all are up");
+    let third = send(&world, 3, &key, "v", intent(3), Vec::new()).await.expect("all are up");
     assert!(third.is_replay && third.version == second.version, "the day counts from the second");
 }
 

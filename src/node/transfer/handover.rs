@@ -278,7 +278,7 @@ impl Handover {
                     anyhow::bail!("{} is down", down.id);
                 }
                 for peer in holders {
-                    bytes += self.send_missing_to(layout, (vnode, to), &entries, &peer).await?;
+                    bytes += self.send_missing_to(layout, vnode, to, &entries, &peer).await?;
                 }
             }
             pace.rest(bytes).await;
@@ -292,7 +292,8 @@ impl Handover {
     async fn send_missing_to(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
-        (from, to): (VnodeId, VnodeId),
+        from: VnodeId,
+        to: VnodeId,
         entries: &[(KeyPath, u64)],
         peer: &Arc<Peer>,
     ) -> anyhow::Result<u64> {
@@ -318,17 +319,18 @@ impl Handover {
             if size >= RECORD_BYTES {
                 bytes += size as u64;
                 size = 0;
-                self.push_to(layout, (to, to != from), std::mem::take(&mut records), peer).await?;
+                self.push_to(layout, to, to != from, std::mem::take(&mut records), peer).await?;
             }
         }
-        self.push_to(layout, (to, to != from), records, peer).await?;
+        self.push_to(layout, to, to != from, records, peer).await?;
         Ok(bytes + size as u64)
     }
 
     async fn push_to(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
-        (vnode, is_elsewhere): (VnodeId, bool),
+        vnode: VnodeId,
+        is_elsewhere: bool,
         mut records: Vec<(KeyPath, Carried)>,
         peer: &Arc<Peer>,
     ) -> anyhow::Result<()> {

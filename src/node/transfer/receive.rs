@@ -220,7 +220,7 @@ impl Transfer {
         for peer in holders.iter().filter(|peer| peer.is_up()) {
             // The next replica goes on where one has failed.
             let taken = match by_pages {
-                true => self.take_pages(layout, job.vnode, (table, peer), &mut after).await,
+                true => self.take_pages(layout, job.vnode, table, peer, &mut after).await,
                 false => self.reconcile(layout, job.vnode, table, peer).await,
             };
             match taken {
@@ -284,7 +284,8 @@ impl Transfer {
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         vnode: VnodeId,
-        (table, peer): (ReplicationFactor, &Arc<Peer>),
+        table: ReplicationFactor,
+        peer: &Arc<Peer>,
         after: &mut Option<KeyPath>,
     ) -> anyhow::Result<()> {
         let source = VnodeId { table, ..vnode };

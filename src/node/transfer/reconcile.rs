@@ -51,7 +51,7 @@ impl Transfer {
             }
             for (id, passes) in &open {
                 for passes in passes.chunks(ROOTS_AT_ONCE) {
-                    if let Err(why) = self.reconcile_equal_of(layout, (id, by), passes).await {
+                    if let Err(why) = self.reconcile_equal_of(layout, id, by, passes).await {
                         tracing::debug!(peer = %id, %why, "roots can't be compared yet");
                         failed.insert(id.clone());
                         break;
@@ -86,7 +86,8 @@ impl Transfer {
     async fn reconcile_equal_of(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
-        (id, by): (&NodeId, TransitionId),
+        id: &NodeId,
+        by: TransitionId,
         passes: &[(VnodeId, Passed)],
     ) -> anyhow::Result<()> {
         let Some(peer) = layout.peer(id) else { return Ok(()) };
@@ -198,7 +199,7 @@ impl Transfer {
             let listed = page.entries.len() as u64 * 32;
             let missing = self.source.lacking(vnode, page.entries).await?;
             pace.rest(listed).await;
-            self.fetch(layout, (source, vnode), missing, peer, &mut pace).await?;
+            self.fetch(layout, source, vnode, missing, peer, &mut pace).await?;
             match page.next {
                 Some(next) => after = Some(next),
                 None => break,
@@ -222,7 +223,8 @@ impl Transfer {
     async fn fetch(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
-        (source, vnode): (VnodeId, VnodeId),
+        source: VnodeId,
+        vnode: VnodeId,
         mut missing: Vec<KeyPath>,
         peer: &Arc<Peer>,
         pace: &mut Pace,

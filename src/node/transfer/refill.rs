@@ -184,11 +184,8 @@ impl Refill {
         );
         let mut failure = None;
         for peer in others {
-            failure = self
-                .receive_rest(&layout, (vnode, peer), findings, advance)
-                .await
-                .err()
-                .or(failure);
+            failure =
+                self.receive_rest(&layout, vnode, peer, findings, advance).await.err().or(failure);
         }
         if let Some(why) = failure {
             return Err(why);
@@ -202,7 +199,8 @@ impl Refill {
     async fn receive_rest(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
-        (vnode, peer): (VnodeId, &Arc<Peer>),
+        vnode: VnodeId,
+        peer: &Arc<Peer>,
         findings: u64,
         advance: &mut impl FnMut(PageCounts),
     ) -> anyhow::Result<()> {
@@ -214,7 +212,7 @@ impl Refill {
                 ReadSoFar::UpTo(key) => Some(key),
                 ReadSoFar::All => return Ok(()),
             };
-            let (page, own) = self.fetch_page(layout, (vnode, peer), after).await?;
+            let (page, own) = self.fetch_page(layout, vnode, peer, after).await?;
             if self.reach.must_fetch_again(layout, peer, vnode, page.purge).await? {
                 continue;
             }
@@ -249,7 +247,8 @@ impl Refill {
     async fn fetch_page(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
-        (vnode, peer): (VnodeId, &Arc<Peer>),
+        vnode: VnodeId,
+        peer: &Arc<Peer>,
         after: Option<KeyPath>,
     ) -> anyhow::Result<(Page, usize)> {
         let max_bytes = self.runtime.instruments.page_bytes(PAGE_BYTES) as u32;

@@ -48,7 +48,7 @@ impl Source {
                     self.refuse_as_source(vnode)?;
                 }
                 let range = records_between(vnode, after.as_ref(), None);
-                self.answer_page((vnode, range), max_bytes, to, |_, _| true).await
+                self.answer_page(vnode, range, max_bytes, to, |_, _| true).await
             }
             Request::PageOfOtherRecords { vnode, after, up_to, max_bytes, known } => {
                 let range = records_between(vnode, after.as_ref(), up_to.as_ref());
@@ -56,7 +56,7 @@ impl Source {
                 let is_other = |key: &Bytes, stored: &Bytes| {
                     !known.contains(&hash_of(&self.runtime.instruments, key, stored))
                 };
-                self.answer_page((vnode, range), max_bytes, None, is_other).await
+                self.answer_page(vnode, range, max_bytes, None, is_other).await
             }
             Request::Digests { vnode, to, after, root } => {
                 let is_same = || root.is_some() && root == self.replica.trees.known_root(vnode);
@@ -334,7 +334,8 @@ impl Source {
     /// Reads a page of a vnode's records, and sends the wanted ones. `is_wanted` gets the stored key and value.
     async fn answer_page(
         self: &Arc<Self>,
-        (vnode, range): (VnodeId, KeyRange),
+        vnode: VnodeId,
+        range: KeyRange,
         max_bytes: u32,
         to: Option<ReplicationFactor>,
         is_wanted: impl Fn(&Bytes, &Bytes) -> bool,

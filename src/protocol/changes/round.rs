@@ -163,7 +163,8 @@ impl FeedRound {
     pub fn page(
         &self,
         position: &Stamps,
-        (prefix, wanted): (&[u8], Wanted),
+        prefix: &[u8],
+        wanted: Wanted,
         limit: usize,
     ) -> Option<RoundPage> {
         let mut stopped = self.coverage().left_out(position)?;
@@ -177,7 +178,7 @@ impl FeedRound {
             if stopped.contains(&disk) {
                 continue;
             }
-            match self.fate_of(disk, entry, position, (prefix, wanted)) {
+            match self.fate_of(disk, entry, position, prefix, wanted) {
                 EntryFate::Passed => continue,
                 EntryFate::Told if delivered.contains(&entry.key) => continue,
                 EntryFate::Told if delivered.len() < limit => {
@@ -240,7 +241,8 @@ impl FeedRound {
         disk: DiskId,
         entry: &FeedEntry,
         position: &Stamps,
-        (prefix, wanted): (&[u8], Wanted),
+        prefix: &[u8],
+        wanted: Wanted,
     ) -> EntryFate {
         let key = self.keys.get(&entry.key).filter(|_| entry.key.as_bytes().starts_with(prefix));
         // Skip keys outside the prefix, and entries from a vnode that no longer holds the key. Such a vnode hands its

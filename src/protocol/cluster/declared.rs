@@ -77,7 +77,7 @@ impl Features {
     }
 
     pub(super) fn declare(&mut self, bucket: &Bucket, is_declared: bool) {
-        self.put((DECLARED, |it| &mut it.declared), bucket, is_declared.then_some(()));
+        self.put(DECLARED, |it| &mut it.declared, bucket, is_declared.then_some(()));
     }
 }
 

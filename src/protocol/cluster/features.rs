@@ -141,7 +141,8 @@ impl Features {
     /// at the cluster's feature level. Returns whether there was a change.
     pub(super) fn put<V: Clone + PartialEq + Serialize>(
         &mut self,
-        (number, field): (u32, fn(&mut Self) -> &mut PerBucket<V>),
+        number: u32,
+        field: fn(&mut Self) -> &mut PerBucket<V>,
         bucket: &Bucket,
         value: Option<V>,
     ) -> bool {
@@ -268,9 +269,9 @@ impl Features {
 
     pub(super) fn set_exact(&mut self, bucket: &Bucket, group: Option<ExactGroup>) {
         if group.is_none() {
-            self.put((GROUP_ORDERS, |it| &mut it.orders), bucket, None);
+            self.put(GROUP_ORDERS, |it| &mut it.orders, bucket, None);
         }
-        self.put((EXACT, |it| &mut it.exact), bucket, group);
+        self.put(EXACT, |it| &mut it.exact, bucket, group);
     }
 
     /// Whether a bucket holds documents.
@@ -279,7 +280,7 @@ impl Features {
     }
 
     pub(super) fn set_documents(&mut self, bucket: &Bucket, is_on: bool) {
-        self.put((DOCUMENTS, |it| &mut it.documents), bucket, is_on.then_some(()));
+        self.put(DOCUMENTS, |it| &mut it.documents, bucket, is_on.then_some(()));
     }
 
     /// The operators' decisions about an exact bucket.
@@ -301,7 +302,7 @@ impl Features {
             return Err(ChangeError::Properties(format!("bucket {bucket} is not exact")));
         }
         change(&mut orders);
-        self.put((GROUP_ORDERS, |it| &mut it.orders), bucket, Some(orders));
+        self.put(GROUP_ORDERS, |it| &mut it.orders, bucket, Some(orders));
         Ok(())
     }
 
@@ -353,17 +354,17 @@ impl Features {
     }
 
     pub(super) fn group(&mut self, bucket: &Bucket, separator: Option<Separator>) {
-        self.put((SEPARATORS, |it| &mut it.separators), bucket, separator);
+        self.put(SEPARATORS, |it| &mut it.separators, bucket, separator);
     }
 
     /// Closes a bucket to writes. Returns whether it was open.
     pub(super) fn close(&mut self, bucket: &Bucket) -> bool {
-        self.put((CLOSED, |it| &mut it.closed), bucket, Some(()))
+        self.put(CLOSED, |it| &mut it.closed, bucket, Some(()))
     }
 
     /// Reopens a bucket. Returns whether it was closed.
     pub(super) fn open(&mut self, bucket: &Bucket) -> bool {
-        self.put((CLOSED, |it| &mut it.closed), bucket, None)
+        self.put(CLOSED, |it| &mut it.closed, bucket, None)
     }
 
     /// A bucket's default `ttl`. Without one, its values do not expire by default.
@@ -377,7 +378,7 @@ impl Features {
     }
 
     fn set_ttl(&mut self, bucket: &Bucket, ttl: Option<Ttl>) {
-        self.put((TTLS, |it| &mut it.ttls), bucket, ttl);
+        self.put(TTLS, |it| &mut it.ttls, bucket, ttl);
     }
 
     /// Removes all properties of a bucket that are kept here.

@@ -24,7 +24,7 @@ impl Features {
     }
 
     pub(super) fn set_feed(&mut self, bucket: &Bucket, feed: Option<FeedId>) {
-        self.put((FEEDS, |it| &mut it.feeds), bucket, feed);
+        self.put(FEEDS, |it| &mut it.feeds, bucket, feed);
     }
 }
 

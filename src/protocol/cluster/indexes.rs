@@ -170,12 +170,12 @@ impl Features {
 
     pub(super) fn set_indexes(&mut self, bucket: &Bucket, indexes: Vec<DeclaredIndex>) {
         let indexes = (!indexes.is_empty()).then(|| Arc::from(indexes));
-        self.put((INDEXES, |it| &mut it.indexes), bucket, indexes);
+        self.put(INDEXES, |it| &mut it.indexes, bucket, indexes);
     }
 
     pub(super) fn set_former_indexes(&mut self, bucket: &Bucket, indexes: Vec<DeclaredIndex>) {
         let indexes = (!indexes.is_empty()).then(|| Arc::from(indexes));
-        self.put((FORMER_INDEXES, |it| &mut it.former_indexes), bucket, indexes);
+        self.put(FORMER_INDEXES, |it| &mut it.former_indexes, bucket, indexes);
     }
 }
 

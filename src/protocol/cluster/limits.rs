@@ -30,7 +30,7 @@ impl Features {
     }
 
     pub(super) fn set_limits(&mut self, bucket: &Bucket, limits: Limits) {
-        self.put((LIMITS, |it| &mut it.limits), bucket, Some(limits).filter(|it| !it.is_empty()));
+        self.put(LIMITS, |it| &mut it.limits, bucket, Some(limits).filter(|it| !it.is_empty()));
     }
 }
 

@@ -104,7 +104,7 @@ impl Client {
         for Part { number, step, sending } in parts {
             let outcome = match sending {
                 None => match read.next().expect("one result per operation") {
-                    Ok(answer) => self.take_read(&step, number, (&answer, begun_ms)),
+                    Ok(answer) => self.take_read(&step, number, &answer, begun_ms),
                     Err(error) => ClientOutcome::Failed(error.to_string()),
                 },
                 Some(sending) => {

@@ -203,7 +203,8 @@ impl ExactClients {
         key: &str,
         revision: u64,
         value: Option<u64>,
-        (etag, context): (Option<EtagSet>, &str),
+        etag: Option<EtagSet>,
+        context: &str,
     ) -> SeenKey {
         if let Some(etag) = etag.filter(|_| value.is_some()) {
             self.known
@@ -219,7 +220,8 @@ impl ExactClients {
             key,
             got.exact.map_or(0, |read| read.revision),
             value_in(&got.shown),
-            (Some(got.set), &got.context),
+            Some(got.set),
+            &got.context,
         )
     }
 
@@ -363,7 +365,7 @@ impl ExactClients {
             AtomicResult::Read(got) => Some(self.seen_in(&operation.key, got)),
             AtomicResult::Wrote(wrote) => {
                 let value = if let Deed::Put(value) = operation.deed { Some(value) } else { None };
-                Some(self.seen(&operation.key, wrote.revision?, value, (wrote.set, &wrote.context)))
+                Some(self.seen(&operation.key, wrote.revision?, value, wrote.set, &wrote.context))
             }
             _ => None,
         });

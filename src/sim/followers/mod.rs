@@ -60,7 +60,7 @@ impl Followers {
         let start = |(number, (bucket, habit))| {
             let copy = BucketCopy::new(world, Bucket::new(bucket).expect("a valid bucket"));
             let random = StdRng::seed_from_u64(world.scenario.seed ^ 0xfeed_0000 ^ number as u64);
-            tokio::spawn(read(Arc::clone(world), copy, (habit, random), Arc::clone(&is_over)))
+            tokio::spawn(read(Arc::clone(world), copy, habit, random, Arc::clone(&is_over)))
         };
         Self { readers: habits.enumerate().map(start).collect(), is_over }
     }
@@ -102,7 +102,8 @@ async fn catch_up(world: &World, copy: &mut BucketCopy, within: Duration) -> boo
 async fn read(
     world: Arc<World>,
     mut copy: BucketCopy,
-    (habit, mut random): (Habit, StdRng),
+    habit: Habit,
+    mut random: StdRng,
     is_over: Arc<AtomicBool>,
 ) -> BucketCopy {
     let ms = Duration::from_millis;

@@ -18,7 +18,7 @@ const UNMENDED_MS: u64 = 2_000;
 /// Rewrites a scenario as described above.
 pub(super) fn turn(scenario: &mut Scenario, random: &mut StdRng) {
     let nodes = 3;
-    lopsided::turn(scenario, random, (nodes, 0), |scenario, _, roles| {
+    lopsided::turn(scenario, random, nodes, 0, |scenario, _, roles| {
         let is_holder = |node: &usize| *node != roles.writer && !roles.missing.contains(node);
         let node = (0..nodes).find(is_holder).expect("a quorum is reached");
         scenario.victim = node;

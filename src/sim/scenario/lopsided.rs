@@ -40,7 +40,8 @@ pub(super) struct Roles {
 pub(super) fn turn(
     scenario: &mut Scenario,
     random: &mut StdRng,
-    (nodes, spares): (usize, usize),
+    nodes: usize,
+    spares: usize,
     then: impl FnOnce(&mut Scenario, &mut StdRng, &Roles),
 ) {
     // The writer is never the first node, because that node drives transitions and must reach all others.
@@ -66,7 +67,7 @@ pub(super) fn turn(
     then(scenario, random, &Roles { writer, missing });
     for client in 0..scenario.clients.len() {
         let kind = |step: &Step| &scenario.keys[step.key].kind;
-        let steps = script(&scenario.clients[client], client, kind, (writer, nodes), random);
+        let steps = script(&scenario.clients[client], client, kind, writer, nodes, random);
         scenario.clients[client] = ClientPlan { steps };
     }
 }
@@ -76,7 +77,8 @@ fn script<'a>(
     plan: &ClientPlan,
     client: usize,
     kind: impl Fn(&Step) -> &'a KeyKind,
-    (writer, nodes): (usize, usize),
+    writer: usize,
+    nodes: usize,
     random: &mut StdRng,
 ) -> Vec<Step> {
     let mut steps = Vec::new();

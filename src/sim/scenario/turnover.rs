@@ -13,7 +13,7 @@ const SPARES: usize = 2;
 pub(super) fn turn(scenario: &mut Scenario, random: &mut StdRng) {
     let shrinks = random.random_bool(0.5);
     let nodes = if shrinks { 5 } else { 3 };
-    lopsided::turn(scenario, random, (nodes, SPARES), |scenario, random, roles| {
+    lopsided::turn(scenario, random, nodes, SPARES, |scenario, random, roles| {
         let action = match random.random_range(0..3) {
             _ if shrinks => Action::Resize { bucket: RESIZED_BUCKET, n: 3 },
             0 => Action::Replace { old: roles.writer, new: nodes },

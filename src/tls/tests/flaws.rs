@@ -137,13 +137,15 @@ fn a_ca_certificate_is_rejected_as_a_node_certificate() {
 #[test]
 fn an_invited_node_rejects_a_certificate_for_another_node() {
     let folder = Folder::new();
-    folder.sign(("authority", "other"), Kind::Node, "node-2", 9);
+    folder.sign("authority", "other", Kind::Node, "node-2", 9);
     let read = |name| fs::read_to_string(folder.file(name)).expect("there");
     let authority = read("authority");
     let known = CertificateDer::from_pem_slice(authority.as_bytes()).expect("PEM");
     let invited = NodeId::new("node-1").expect("valid");
-    let given = (&*read("other"), &*read("other-key"));
-    let told = proven(given, &authority, (&invited, &[fingerprint(&known)])).expect_err("node-2");
+
+    let told =
+        proven(&read("other"), &read("other-key"), &authority, &invited, &[fingerprint(&known)])
+            .expect_err("node-2");
     assert_eq!(
         told.to_string(),
         "the certificate CN=node-2 in the response to the invitation names node node-2, but this node's id is node-1"

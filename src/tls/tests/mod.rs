@@ -51,11 +51,11 @@ impl Folder {
     }
 
     /// Issues a certificate from the CA `by`, and stores it with its key under the name `file`.
-    fn sign(&self, (by, file): (&str, &str), kind: Kind, name: &str, days: u32) {
+    fn sign(&self, by: &str, file: &str, kind: Kind, name: &str, days: u32) {
         let PairFiles { certificate, key } = self.pair(by);
         let pem = fs::read(&certificate).expect("there");
         let secret = fs::read(&key).expect("there");
-        let authority = Authority::open(&certificate, &pem, (&key, &secret)).expect("a pair");
+        let authority = Authority::open(&certificate, &pem, &key, &secret).expect("a pair");
         let key = PrivateKey::generate().expect("random");
         let wanted = Wanted { kind, name, addresses: &[], days };
         let issued = authority.issue(&wanted, &key.public()).expect("issued");
@@ -76,7 +76,7 @@ impl Folder {
     }
 
     fn node(&self, name: &str) -> Arc<Credentials> {
-        self.sign(("authority", name), Kind::Node, "node-1", 9);
+        self.sign("authority", name, Kind::Node, "node-1", 9);
         Arc::new(Credentials::open(self.files(name)).expect("they fit"))
     }
 }
@@ -163,11 +163,11 @@ async fn a_revoked_certificate_is_refused_by_both_sides_and_on_open_connections(
 #[test]
 fn unusable_files_are_rejected_with_a_clear_message() {
     let folder = Folder::new();
-    folder.sign(("authority", "good"), Kind::Node, "node-1", 9);
-    folder.sign(("authority", "other"), Kind::Node, "node-2", 9);
-    folder.sign(("authority", "client"), Kind::Client, "node-1", 9);
+    folder.sign("authority", "good", Kind::Node, "node-1", 9);
+    folder.sign("authority", "other", Kind::Node, "node-2", 9);
+    folder.sign("authority", "client", Kind::Client, "node-1", 9);
     folder.add_authority("foreign");
-    folder.sign(("foreign", "stranger"), Kind::Node, "node-1", 9);
+    folder.sign("foreign", "stranger", Kind::Node, "node-1", 9);
     let mixed = PairFiles { key: folder.file("other-key"), ..folder.pair("good") };
     let empty = folder.file("empty");
     fs::write(&empty, "").expect("written");
@@ -218,7 +218,7 @@ async fn changed_files_are_reloaded_unless_they_are_broken() {
     look_twice();
     look_twice();
     assert!(meet(&node, &other).await.1.is_err(), "still the old one");
-    folder.sign(("authority", "one"), Kind::Node, "node-1", 9);
+    folder.sign("authority", "one", Kind::Node, "node-1", 9);
     node.look();
     assert!(meet(&node, &other).await.1.is_err(), "the files may still be changing");
     node.look();
@@ -231,7 +231,7 @@ async fn a_certificate_is_loaded_once_it_becomes_valid() {
     let node = folder.node("one");
     let other = folder.node("other");
     other.revoked().set([serial(&folder.file("one"))].into());
-    folder.sign(("authority", "one"), Kind::Node, "node-1", 9);
+    folder.sign("authority", "one", Kind::Node, "node-1", 9);
     let now = UnixTime::now();
     let days_ago = Duration::from_secs(now.as_secs() - 3 * 24 * 3_600);
     (0..3).for_each(|_| node.look_at(UnixTime::since_unix_epoch(days_ago)));
@@ -245,8 +245,8 @@ async fn only_a_client_certificate_identifies_a_client() {
     let folder = Folder::new();
     let elsewhere = Folder::new();
     let node = folder.node("one");
-    folder.sign(("authority", "app"), Kind::Client, "app", 9);
-    elsewhere.sign(("authority", "app"), Kind::Client, "app", 9);
+    folder.sign("authority", "app", Kind::Client, "app", 9);
+    elsewhere.sign("authority", "app", Kind::Client, "app", 9);
     let visit = async |shown: Option<PairFiles>| {
         let config = trust::client(Some(&folder.file("authority")), shown.as_ref());
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config.expect("readable")));

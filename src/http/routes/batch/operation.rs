@@ -297,8 +297,10 @@ impl<'a> Requested<'a> {
         if parsed.method == BatchMethod::Post {
             kv::make_edit(&mut write, operation.value.clone())?;
         }
-        let sent = (&write.mutation.content, write.lifespan);
-        let named = |key: &str| kv::named(("idempotency_key", key.as_bytes()), &method, sent);
+        let content = &write.mutation.content;
+        let named = |key: &str| {
+            kv::named("idempotency_key", key.as_bytes(), &method, content, write.lifespan)
+        };
         write.intent = parsed.idempotency_key.as_deref().map(named).transpose()?;
         Ok(Wanted::Write(write))
     }

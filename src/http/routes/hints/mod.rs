@@ -102,7 +102,8 @@ pub(crate) async fn of_query(
 pub(crate) async fn of_change(
     app: &App,
     call: &Call<'_>,
-    (bucket, view): (&Bucket, &BucketView),
+    bucket: &Bucket,
+    view: &BucketView,
     declared: &[String],
     old_ttl: Option<Ttl>,
 ) -> Option<String> {

@@ -55,13 +55,13 @@ pub(crate) async fn get(
     }
     let wait = parse_wait(wait.as_ref())?;
     let tags = preconditions::of_read(&head.headers)?;
-    let terms = super::terms(app, call, &asked, Kind::Read, (&path.bucket, Some(&path.key)))?;
+    let terms = super::terms(app, call, &asked, Kind::Read, &path.bucket, Some(&path.key))?;
     let version = asked.version().map(str::to_owned);
     let modified_since_s = preconditions::modified_since(&head.headers);
     let conditions = Conditions { tags, modified_since_s, is_version: version.is_some() };
     let get = Get { path, version, with_bodies: !call.is_head(), terms };
     if !wait.is_zero() {
-        return Box::pin(wait_for_change(app, call, body, (get, wait), &conditions)).await;
+        return Box::pin(wait_for_change(app, call, body, get, wait, &conditions)).await;
     }
     let got = read(app, call, get, &conditions).await?;
     respond(app, call, got, &conditions)
@@ -134,7 +134,8 @@ async fn wait_for_change(
     app: &App,
     call: &mut Call<'_>,
     body: &mut RequestBody<'_>,
-    (mut get, wait): (Get, Duration),
+    mut get: Get,
+    wait: Duration,
     conditions: &Conditions<'_>,
 ) -> Result<Answer, Failure> {
     if get.version.is_some() {

@@ -22,7 +22,7 @@ pub(super) fn intent(
     lifespan: Lifespan,
 ) -> Result<Option<Intent>, Failure> {
     let key = key_in(headers)?;
-    key.map(|key| named(("Idempotency-Key", key), method, (content, lifespan))).transpose()
+    key.map(|key| named("Idempotency-Key", key, method, content, lifespan)).transpose()
 }
 
 /// Hashes an atomic batch's `Idempotency-Key` and the `parts` of its body; `None` without the header. The token's key
@@ -68,9 +68,11 @@ fn hashed(name: &str, key: &[u8]) -> Result<u128, Failure> {
 /// # Errors
 /// `invalid-request`, as for [`intent`].
 pub(crate) fn named(
-    (name, key): (&str, &[u8]),
+    name: &str,
+    key: &[u8],
     method: &Method,
-    (content, lifespan): (&Content, Lifespan),
+    content: &Content,
+    lifespan: Lifespan,
 ) -> Result<Intent, Failure> {
     let mut request = Xxh3::new();
     request.update(method.as_str().as_bytes());

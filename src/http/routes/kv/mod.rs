@@ -31,7 +31,8 @@ pub(super) fn terms(
     call: &mut Call<'_>,
     asked: &RawParameters<'_>,
     kind: Kind,
-    (bucket, key): (&Bucket, Option<&Key>),
+    bucket: &Bucket,
+    key: Option<&Key>,
 ) -> Result<RequestOptions, Failure> {
     let terms = asked.terms(kind, || replica_count(&*app.service, bucket))?;
     let max_staleness_ms = asked.max_staleness_ms(kind)?;

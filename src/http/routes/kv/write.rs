@@ -99,7 +99,7 @@ pub(super) fn prepare(
         let detail = "rewrite goes with an edit, which is a POST; leave it out";
         return Err(Failure::new(Code::InvalidParameter, detail));
     }
-    let terms = super::terms(app, call, &asked, Kind::Write, (&path.bucket, Some(&path.key)))?;
+    let terms = super::terms(app, call, &asked, Kind::Write, &path.bucket, Some(&path.key))?;
     let conditions = preconditions::of_write(&head.headers)?;
     let seen = seen(app, asked.context(), &path)?;
     let content = content(&asked)?;

@@ -61,7 +61,8 @@ enum Next {
 /// `overloaded`.
 pub(super) async fn stream(
     app: &App,
-    (listing, timeout): (Listing, Duration),
+    listing: Listing,
+    timeout: Duration,
     meter: PageMeter,
     first: ListAnswer,
     hint: Option<String>,

@@ -77,7 +77,7 @@ pub(super) async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failu
     let (ListOptions { selection, limit, with_values, is_count, cursor }, flags) =
         options.parse(bucket)?;
     app.authorize_keys(call, &selection.prefix)?;
-    let mut terms = kv::terms(app, call, &level, kind, (&selection.bucket, None))?;
+    let mut terms = kv::terms(app, call, &level, kind, &selection.bucket, None)?;
     terms.freshness.is_unrepaired = flags.is_unrepaired;
     terms.freshness.has_expired = flags.has_expired;
     respond(
@@ -112,7 +112,7 @@ pub(super) async fn find(app: &App, call: &mut Call<'_>) -> Result<Answer, Failu
     if let Some(prefix) = app.isolated(call).and_then(|grant| grant.tenancy().prefix.clone()) {
         selection.prefix = prefix.into();
     }
-    let terms = kv::terms(app, call, &timeout, kind, (&selection.bucket, None))?;
+    let terms = kv::terms(app, call, &timeout, kind, &selection.bucket, None)?;
     respond(
         app,
         call,
@@ -154,7 +154,7 @@ async fn respond(
         answer::json(&CountView { count: first.counted as u64, next: first.next.clone(), hint })
     } else if accept::preferred(&call.head.headers, &FORMS) == Some(1) && !call.is_head() {
         let timeout = listing.list.terms.deadline.saturating_duration_since(call.started);
-        lines::stream(app, (listing, timeout), meter, first, hint).await?
+        lines::stream(app, listing, timeout, meter, first, hint).await?
     } else {
         meter.note_page(&first);
         let mut answer = Answer::new(render::page(&first, listing.list.with_values, hint));

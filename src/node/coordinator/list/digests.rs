@@ -27,7 +27,8 @@ impl Coordinator {
         &self,
         layout: &Layout,
         terms: &CallOptions,
-        (bucket, level): (&Bucket, Level),
+        bucket: &Bucket,
+        level: Level,
         mut at: CopyPoint,
         limit: usize,
     ) -> Result<(KeyDigests, Option<CopyPoint>), OperationError> {

@@ -228,8 +228,10 @@ impl Coordinator {
     async fn read_listed(
         self: &Arc<Self>,
         layout: &Layout,
-        (list, begun_ms): (&List, u64),
-        (key, found): (Key, Option<FoundRecord>),
+        list: &List,
+        begun_ms: u64,
+        key: Key,
+        found: Option<FoundRecord>,
     ) -> Result<ReadKey, OperationError> {
         let path = KeyPath { bucket: list.selection.bucket.clone(), key };
         // A joined document keeps no part of its record.
@@ -240,7 +242,7 @@ impl Coordinator {
             // Read the key again if a value has expired since `begun_ms`, by any replica's clock.
             && !record.expires_between(begun_ms, self.runtime.shared_ms())
         {
-            let listed = self.listed(layout, list, &path, (&record, begun_ms), lengths).await;
+            let listed = self.listed(layout, list, &path, &record, begun_ms, lengths).await;
             return Ok(ReadKey { key: path.key, listed, bytes: held_bytes(&record), share: None });
         }
         let set = layout.replica_set(&path);
@@ -257,9 +259,10 @@ impl Coordinator {
         let terms = list.terms.of_calls(layout.stamp);
         let mut share = Growing::default();
         let found = self.read_one::<ReadRecord>(&terms, &path, plan, &mut share).await?;
-        let record = (&found.finished.merged.record, found.time_ms);
-        let listed = self.listed(layout, list, &path, record, BodyLengths::default()).await;
-        let bytes = held_bytes(record.0);
+        let record = &found.finished.merged.record;
+        let listed =
+            self.listed(layout, list, &path, record, found.time_ms, BodyLengths::default()).await;
+        let bytes = held_bytes(record);
         let share = share.take_share().filter(|_| keeps_record);
         Ok(ReadKey { key: path.key.clone(), listed, bytes, share })
     }
@@ -276,7 +279,8 @@ impl Coordinator {
         layout: &Layout,
         list: &List,
         path: &KeyPath,
-        (record, time_ms): (&Record, u64),
+        record: &Record,
+        time_ms: u64,
         mut lengths: BodyLengths,
     ) -> Option<ListedKey> {
         let _parsing = self.runtime.memory.to_parse(layout.memory_to_show(path, record)).await;
@@ -406,8 +410,8 @@ impl Paging<'_> {
         let list = self.list;
         let Some(Position { partition, .. }) = self.at else { return Ok(false) };
         let mut left = keys.len();
-        let read = |key| -> BoxFuture<'_, Result<ReadKey, OperationError>> {
-            Box::pin(coordinator.read_listed(layout, (list, begun_ms), key))
+        let read = |(key, found)| -> BoxFuture<'_, Result<ReadKey, OperationError>> {
+            Box::pin(coordinator.read_listed(layout, list, begun_ms, key, found))
         };
         let mut reads = stream::iter(keys.into_iter().map(read)).buffered(self.differing_at_once);
         while let Some(read) = reads.next().await {

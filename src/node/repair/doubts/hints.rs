@@ -73,7 +73,7 @@ impl Doubts {
                 else {
                     continue;
                 };
-                match self.standing_of(layout, (vnode, &path.bucket), origin, restored_at).await? {
+                match self.standing_of(layout, vnode, &path.bucket, origin, restored_at).await? {
                     HintStanding::Harmless => {}
                     HintStanding::Returned => batch.delete(Space::Hints, key),
                     HintStanding::Unknown => drop(unknown.insert(path.bucket)),
@@ -92,7 +92,8 @@ impl Doubts {
     async fn standing_of(
         &self,
         layout: &Layout,
-        (vnode, bucket): (VnodeId, &Bucket),
+        vnode: VnodeId,
+        bucket: &Bucket,
         origin: Option<HintOrigin>,
         restored_at: u64,
     ) -> Result<HintStanding, DirectoryError> {

@@ -4,10 +4,10 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::disk::directory::Directory;
-use crate::runtime::Phase;
 use crate::runtime::instruments::Instruments;
 use crate::runtime::process::Process;
 use crate::runtime::seams::{Randomness, SystemClock};
+use crate::runtime::{Phase, RuntimeSeams};
 use starling_config::{Overrides, Settings};
 use starling_storage::{Durability, MemoryStore};
 use starling_telemetry::Metrics;
@@ -19,17 +19,19 @@ async fn runtime() -> Arc<Runtime> {
     let store = MemoryStore::new(Durability::Sync);
     let random = Randomness::from_seed(7);
     let directory = Directory::new(&store);
-    let opened = directory.open(&settings.id, Durability::Sync, &random, (Release::THIS, 0)).await;
+    let opened = directory.open(&settings.id, Durability::Sync, &random, Release::THIS, 0).await;
     let opened = opened.expect("it is new");
-    let of_process = (Release::THIS, Process::default(), Instruments::default());
-    let metrics = Arc::new(Metrics::new());
-    Arc::new(Runtime::new(
-        settings,
-        opened,
-        (Arc::new(SystemClock), random, None),
-        (metrics, None),
-        of_process,
-    ))
+    let seams = RuntimeSeams {
+        clock: Arc::new(SystemClock),
+        random,
+        admin: None,
+        metrics: Arc::new(Metrics::new()),
+        tracer: None,
+        release: Release::THIS,
+        process: Process::default(),
+        instruments: Instruments::default(),
+    };
+    Arc::new(Runtime::new(settings, opened, seams))
 }
 
 /// Returns the given outcomes, one round a second, and panics once none is left.

@@ -102,14 +102,14 @@ impl World {
             Step::Write { client, at, receivers } => {
                 let Client { token, knows } = self.clients[client].clone();
                 let replaced = token.intersect(self.replicas[at].dots());
-                self.write(client, at, (&token, &token, replaced), knows);
+                self.write(client, at, &token, &token, replaced, knows);
                 self.spread(at, receivers);
             }
             Step::WriteBlindly { client, at, skips, receivers } => {
                 let read = self.read_both(at, (at + 1 + skips) % REPLICAS);
                 let replaced: Vec<Dot> = read.dots().collect();
                 let knows = self.known_with(replaced.iter().copied());
-                self.write(client, at, (read.context(), &Context::new(), replaced), knows);
+                self.write(client, at, read.context(), &Context::new(), replaced, knows);
                 self.spread(at, receivers);
             }
             Step::Merge { from, into } => self.merge(from, into),
@@ -135,7 +135,9 @@ impl World {
         &mut self,
         client: usize,
         at: usize,
-        (seen, token, replaced): (&Context, &Context, Vec<Dot>),
+        seen: &Context,
+        token: &Context,
+        replaced: Vec<Dot>,
         knows: Dots,
     ) {
         let content = value(&format!("write {}", self.writes.len()));
