@@ -36,6 +36,16 @@ async fn a_write_at_any_is_stored_by_the_coordinator_alone_and_reaches_the_repli
     assert!(values.contains(&"w".to_owned()) && !values.contains(&"v".to_owned()), "{values:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_write_is_not_kept_as_a_hint_after_its_deadline() {
+    let world = World::new(4).started().await;
+    world.settle().await;
+    let key = key_outside_of(&world, 4).await;
+    let late = world.put(4, &key, "late").level(Level::Any).within(Duration::ZERO).send().await;
+    assert!(late.is_err_and(|error| !error.maybe_applied()));
+    assert_eq!(world.count(4, Space::Hints), 0);
+}
+
 /// With n = 1, node 1 keeps hints for keys of nodes 2 and 3, and only one of the two returns. The hints for the node
 /// that stays down must not block the others, whichever come first on disk.
 #[tokio::test(start_paused = true)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
+use super::rounds::{hot_key, started};
 use super::world::{World, address, id, path, terms, values_of};
 use crate::Phase;
 use crate::operation::{Service, Write};
@@ -348,4 +349,23 @@ async fn one_conditional_write_wins_once_a_cluster_that_stalled_during_its_set_u
     let key = path("b", "k");
     let claims = (1..=3).map(|i| world.put(i, &key, "v").only_if(Condition::NothingLive).send());
     assert_eq!(join_all(claims).await.iter().flatten().count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_conditional_write_does_not_pass_a_first_replica_that_lacks_memory() {
+    let world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    let _all = world.member(replicas[0]).node.runtime.memory.writes.take_anyway(usize::MAX);
+    let create = |through, value| world.put(through, &key, value).only_if(Condition::NothingLive);
+    let large = "x".repeat(100_000);
+    let small = async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        create(replicas[2], "small").send().await
+    };
+    let (large, small) = tokio::join!(biased; create(replicas[1], &large).send(), small);
+    assert!(
+        matches!(large, Err(OperationError::Timeout { maybe_applied: false, .. })),
+        "{large:?}"
+    );
+    assert!(small.is_ok(), "{small:?}");
 }

@@ -208,7 +208,7 @@ impl<D: Mergeable> Get<D> {
 
     /// The replicas of all sets that are read.
     fn members(&self) -> Places {
-        self.plan.groups.iter().map(|quorum| quorum.members).fold(Places::default(), Places::and)
+        self.plan.groups.iter().map(|quorum| quorum.members).fold(Places::default(), Places::union)
     }
 
     /// Starts or restarts the read. Returns the first requests, which go to just enough of the best candidates.

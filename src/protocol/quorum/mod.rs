@@ -68,9 +68,8 @@ impl Places {
         Self(self.0 & other.0)
     }
 
-    /// The union.
     #[must_use]
-    pub const fn and(self, other: Self) -> Self {
+    pub const fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 

@@ -328,7 +328,7 @@ impl PreRead {
         if self.is_waiting || self.has_left || self.has_met_level() || replicas.has_stand_ins() {
             return commands;
         }
-        let tried = self.asked.and(self.heard());
+        let tried = self.asked.union(self.heard());
         let mut untried = replicas.candidates();
         untried.retain(|replica| !tried.has(*replica) && counts(&self.plan.quorums, *replica));
         if let [first, second, ..] = untried[..]
@@ -338,7 +338,7 @@ impl PreRead {
         {
             untried.swap(0, 1);
         }
-        for replica in enough_replicas(&self.plan.quorums, self.heard().and(expected), untried) {
+        for replica in enough_replicas(&self.plan.quorums, self.heard().union(expected), untried) {
             self.asked.insert(replica);
             commands.push(PreReadCommand::AskForHeads(replica));
         }

@@ -11,6 +11,12 @@ impl PendingWrite {
         !self.write.mutation.conditions.is_empty() || (self.is_document && !self.replaces_current())
     }
 
+    /// Whether the write has to stay with a live minter that is overloaded. That replica goes on deciding the key's other
+    /// writes, so a second minter could let two of them win.
+    pub(super) fn keeps_busy_minter(&self) -> bool {
+        self.write.is_conditional() || self.has_conditions()
+    }
+
     /// Whether the conditions hold for one replica's record.
     pub(super) fn holds_for_record(&self, record: &Record, now_ms: u64) -> bool {
         if !self.is_document {

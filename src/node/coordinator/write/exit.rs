@@ -7,7 +7,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::bundle::{WriteBundle, WriteDriver};
 use super::pending::{PendingWrite, unbegun};
 use super::{NewWrite, hinted, retried};
-use crate::coordinator::inbox::Gathered;
 use starling_protocol::causality::Receipt;
 use starling_protocol::operation::OperationError;
 
@@ -19,8 +18,8 @@ pub(super) struct Exit {
 
 #[derive(Clone, Debug)]
 pub(super) enum ExitReason {
-    /// The write has to wait for a turn, for memory or for a slow replica. It continues in its own bundle.
-    MustWait,
+    /// The write starts again in a bundle of its own. Only there may it wait for a turn, for memory or for a slow replica.
+    Alone,
     /// The write starts again, perhaps with another minter.
     Again,
     /// The write was rejected in a round, and starts again. The cause may be an earlier write of the round, which may
@@ -70,25 +69,26 @@ impl WriteDriver {
                     retried::answer(driver, pending, receipt)
                 }),
                 ExitReason::LeftRound => {
-                    pending.past.left_rounds += 1;
+                    pending.past.spent_rounds += 1;
                     self.start_alone(pending);
                 }
-                // The sender of a forwarded write takes it to the new epoch.
+                // Any other reason, even a failure, may hold only in the old epoch. A forwarded write is taken to the new one by
+                // its sender.
                 _ if may_change_epoch && !pending.origin.is_forwarded() => {
                     in_next_epoch.push(pending.into());
                 }
                 ExitReason::Closed => in_next_epoch.push(pending.into()),
                 ExitReason::SteppedAside => pending.client.send_back(),
-                ExitReason::MustWait if pending.origin.has_companions => pending.client.send_back(),
-                ExitReason::MustWait => self.start_alone(pending),
+                ExitReason::Alone if pending.origin.has_companions => pending.client.send_back(),
+                ExitReason::Alone => self.start_alone(pending),
                 ExitReason::Again => again.push(pending.into()),
                 ExitReason::NoMinter => self.spawn_alone(pending, hinted::keep),
                 ExitReason::SessionAhead(error) => self.wait_for_session(pending, *error),
-                ExitReason::Failed(error) => pending.client.answer(Err(unbegun(*error))),
+                ExitReason::Failed(error) => fail(&mut pending, *error),
             }
         }
         if !again.is_empty() {
-            self.bundle(again).start();
+            self.bundle(again).route();
         }
         if !in_next_epoch.is_empty() {
             self.bundle(in_next_epoch).spawn(WriteBundle::start_in_next_epoch);
@@ -103,7 +103,7 @@ impl WriteDriver {
     }
 
     fn start_alone(&self, pending: Box<PendingWrite>) {
-        self.bundle(vec![NewWrite::from(pending)]).start();
+        self.bundle(vec![NewWrite::from(pending)]).route();
     }
 
     /// Starts a write again after a pause, in which the replicas may catch up. It holds no turn meanwhile.
@@ -119,6 +119,17 @@ impl WriteDriver {
     }
 }
 
+fn fail(pending: &mut PendingWrite, mut error: OperationError) {
+    // The sender would try the next replica after `Overloaded`.
+    if matches!(error, OperationError::Overloaded)
+        && pending.origin.is_forwarded()
+        && pending.keeps_busy_minter()
+    {
+        error = pending.unminted_timeout();
+    }
+    pending.client.answer(Err(unbegun(error)));
+}
+
 impl WriteBundle<NewWrite> {
     pub(super) async fn start_in_next_epoch(mut self) {
         let current = Arc::clone(&self.driver.coordinator.layout);
@@ -127,7 +138,7 @@ impl WriteBundle<NewWrite> {
         let layout = timeout_at(self.driver.terms.deadline, next).await.map(|()| current.serving());
         if let Ok(Ok(layout)) = layout {
             self.driver.move_to(layout, self.writes.iter_mut().map(|write| &mut *write.pending));
-            return self.start();
+            return self.route();
         }
         let error = layout.ok().and_then(Result::err);
         for NewWrite { mut pending, .. } in self.writes {

@@ -17,6 +17,7 @@ use crate::peers::calls::PeerFailure;
 use crate::reach::{Answered, CallAnswer};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{ForwardedWrite, KeyAnswer, KeyAsk, ProbedHeads, Refusal};
+use starling_peer::{CallError, NotSentReason};
 use starling_protocol::operation::{OperationError, ReplicaOutcome};
 use starling_types::OperationId;
 
@@ -68,10 +69,10 @@ impl WriteBundle<RemoteWrite> {
             Probed::Silent => {
                 writes.into_iter().map(|write| write.pass(ReplicaOutcome::Timeout, None)).collect()
             }
-            Probed::Chosen(_) if driver.generation.has_ended() => {
+            Probed::Kept(_) if driver.generation.has_ended() => {
                 writes.into_iter().map(|write| write.exit(ExitReason::Again)).collect()
             }
-            Probed::Chosen(heads) => send(&driver, writes, heads).await,
+            Probed::Kept(heads) => send(&driver, writes, heads).await,
         };
         driver.handle_exits(exits);
     }
@@ -152,7 +153,12 @@ impl RemoteWrite {
             }
             // A sick minter is not passed: it may return, or be the last resort.
             Err(PeerFailure::Refused(Refusal::Later | Refusal::Sick(_))) => {
-                return Some(self.exit(ExitReason::MustWait));
+                return Some(self.exit(ExitReason::Alone));
+            }
+            Err(PeerFailure::Transport(CallError::NotSent(NotSentReason::QueueFull)))
+                if self.pending.keeps_busy_minter() =>
+            {
+                return Some(self.exit(OperationError::Overloaded.into()));
             }
             Err(failure) if failure.is_out_of_reach() => {
                 return Some(self.pass(ReplicaOutcome::Down, None));

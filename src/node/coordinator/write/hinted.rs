@@ -28,6 +28,11 @@ pub(super) fn may_be_kept(pending: &PendingWrite) -> bool {
 }
 
 pub(super) async fn keep(driver: WriteDriver, mut pending: Box<PendingWrite>) {
+    // The client may have given up, and written a newer value.
+    if driver.is_too_late(pending.deadline()) {
+        let timeout = pending.unminted_timeout();
+        return pending.client.answer(Err(unbegun(timeout)));
+    }
     let outcome = mint(&driver, &pending).await;
     if outcome.as_ref().is_err_and(|failure| failure.is_unbegun) && driver.is_epoch_past() {
         let bundle = WriteBundle { driver, writes: vec![NewWrite::from(pending)] };

@@ -176,11 +176,11 @@ impl WaitingRound {
 
     async fn begin(self, ticket: Ticket<Self>) {
         let Self { driver, mut local, .. } = self;
-        if !local.round.is_shared() && local.pending().past.left_rounds == 0 {
+        if !local.round.is_shared() && local.pending().past.spent_rounds == 0 {
             // Two overlapping batches leave many such writes, which can share a bundle again.
             drop(ticket);
             let mut write = local.into_write();
-            write.pending.past.left_rounds = 1;
+            write.pending.past.spent_rounds = 1;
             return WriteBundle { driver, writes: vec![write] }.gather();
         }
         if driver.generation.has_ended() {

@@ -341,7 +341,7 @@ fn exit_alone(
 ) -> ExitReason {
     match error {
         MintError::Exit(reason) => reason,
-        MintError::NoRoom | MintError::Lacking if !may_wait => ExitReason::MustWait,
+        MintError::NoRoom | MintError::Lacking if !may_wait => ExitReason::Alone,
         MintError::NoRoom => OperationError::Overloaded.into(),
         MintError::Lacking | MintError::BehindProbe | MintError::Refused(Refusal::Later) => {
             ExitReason::Again
@@ -363,7 +363,7 @@ fn exit_alone(
         }
         // The deadline that has passed may be another request's.
         MintError::Refused(Refusal::TooLate) if pending.deadline() > driver.terms.deadline => {
-            ExitReason::MustWait
+            ExitReason::Alone
         }
         MintError::Refused(Refusal::TooLate) => pending.unminted_timeout().into(),
         MintError::Refused(other) => {

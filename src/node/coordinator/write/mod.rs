@@ -15,6 +15,12 @@
 //! a bundle of its own, and simultaneous requests are gathered into one. Writes of the same key share a *round* instead.
 //! A write that can't proceed leaves its bundle, so that it blocks no other write (`exit.rs`).
 //!
+//! Three things keep the writes of a key apart. Only the first is exclusive: the others end after a second at most.
+//!
+//! - The key's *lock* makes the check of a write's conditions and its commit one step on one replica.
+//! - A *turn* at the first live replica orders the writes of all minters, so that each read sees the write before.
+//! - A *ticket* of the key's queue makes this node's later writes wait, so that they form a round.
+//!
 //! Each bundle runs in its own task, so a client's disconnect does not cancel it. Sends that the client did not wait
 //! for continue until the deadline.
 
@@ -174,7 +180,7 @@ impl Coordinator {
         }
         // A batch is a bundle already.
         if awaited.len() > 1 && !origin.is_forwarded() {
-            bundle.start();
+            bundle.route();
         } else {
             bundle.gather();
         }
@@ -201,35 +207,17 @@ impl WriteBundle<NewWrite> {
         {
             inbox.add(runtime, self);
         } else {
-            self.start();
+            self.route();
         }
-    }
-}
-
-impl Gathered for WriteBundle<NewWrite> {
-    fn terms(&mut self) -> &mut CallOptions {
-        &mut self.driver.terms
-    }
-
-    fn bytes(&self) -> usize {
-        let values = self.writes.iter().map(|write| write.pending.value());
-        values.map(|value| value.map_or(0, |value| value.memory_bytes()).max(KEY_BYTES)).sum()
-    }
-
-    fn join(&mut self, mut other: Self) {
-        self.driver.suspended = self.driver.suspended.min(other.driver.suspended);
-        self.driver.is_gathered = true;
-        self.writes.reserve(USUAL_WRITES.saturating_sub(self.writes.len()));
-        self.writes.append(&mut other.writes);
     }
 
     /// Chooses the minter of each write, and starts a task for the writes of each minter.
-    fn start(mut self) {
+    fn route(mut self) {
         self.driver.generation = self.driver.runtime().generations.current();
         if self.driver.generation.is_paused && !self.writes.is_empty() {
             return self.spawn(|bundle| async move {
                 bundle.driver.generation.ended().await;
-                bundle.start();
+                bundle.route();
             });
         }
         let Self { mut driver, writes } = self;
@@ -252,5 +240,27 @@ impl Gathered for WriteBundle<NewWrite> {
         driver.handle_exits(exits);
         forward::start(&driver, remote);
         WriteBundle { driver, writes: local }.enter_queues();
+    }
+}
+
+impl Gathered for WriteBundle<NewWrite> {
+    fn terms(&mut self) -> &mut CallOptions {
+        &mut self.driver.terms
+    }
+
+    fn bytes(&self) -> usize {
+        let values = self.writes.iter().map(|write| write.pending.value());
+        values.map(|value| value.map_or(0, |value| value.memory_bytes()).max(KEY_BYTES)).sum()
+    }
+
+    fn join(&mut self, mut other: Self) {
+        self.driver.suspended = self.driver.suspended.min(other.driver.suspended);
+        self.driver.is_gathered = true;
+        self.writes.reserve(USUAL_WRITES.saturating_sub(self.writes.len()));
+        self.writes.append(&mut other.writes);
+    }
+
+    fn start(self) {
+        self.route();
     }
 }

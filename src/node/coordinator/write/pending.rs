@@ -47,8 +47,8 @@ pub(super) struct PastTries {
     pub search: MinterSearch,
     /// The local record was found damaged or incomplete, so it no longer counts towards the read.
     pub distrusts_own_record: bool,
-    /// How many rounds the write has dropped out of.
-    pub left_rounds: u8,
+    /// How many rounds the write has dropped out of, or has left because no other write joined it.
+    pub spent_rounds: u8,
     /// Set once the write has found its key busy. It may wait in the queue and for its turn until then.
     pub busy_until: Option<Instant>,
     /// A write returns a turn only once. Otherwise a stale minter could restart it for ever.
@@ -313,7 +313,7 @@ impl AwaitedWrite {
     }
 }
 
-/// A failure before anything was minted.
+/// A failure before anything was minted. The error may still say that an earlier attempt may have been applied.
 pub(super) fn unbegun(error: OperationError) -> WriteFailure {
     WriteFailure { error: Box::new(error), is_unbegun: true }
 }

@@ -133,18 +133,20 @@ impl WriteBundle<ReadingRound> {
             reading.step(&self.driver, &mut open, |core, replicas| core.begin(replicas));
         }
         self.driver.coordinator.hedging.earn(self.writes.len());
-        // When the silent replicas were last checked, and until when ready rounds wait for the others.
-        let mut checked: Option<Instant> = None;
+        let mut checked_at: Option<Instant> = None;
+        // The end of the time for which ready rounds wait for the others.
         let mut ready_until: Option<Instant> = None;
         loop {
             let must_wait = self.take_own_turns();
             if must_wait {
                 Box::pin(self.writes[0].wait_for_own_turn(&self.driver)).await;
             }
-            if (must_wait || checked.is_some()) && self.may_wait() {
+            let is_delayed = must_wait || checked_at.is_some();
+            if is_delayed && self.may_wait() {
                 self.writes[0].take_waiting_writes(&mut self.driver);
             }
-            if must_wait || (checked.is_some() && open.calls.is_empty()) {
+            // The wait for a turn may have used up the time of the calls. Further ones get half of what is left.
+            if must_wait || (is_delayed && open.calls.is_empty()) {
                 open.calls = self.new_calls(self.driver.half_time());
             }
             for reading in &mut self.writes {
@@ -154,7 +156,7 @@ impl WriteBundle<ReadingRound> {
             if ready == self.writes.len() || (ready > 0 && shares_read(&self.driver)) {
                 return;
             }
-            let check_at = checked.map_or(begun + open.usual, |at| at + FAIL_OVER_AFTER);
+            let check_at = checked_at.map_or(begun + open.usual, |at| at + FAIL_OVER_AFTER);
             let mut until = check_at;
             if ready > 0 {
                 until = until.min(*ready_until.get_or_insert_with(|| Instant::now() + READY_WAIT));
@@ -162,15 +164,15 @@ impl WriteBundle<ReadingRound> {
             match open.calls.next_until(until).await {
                 Some(first) => self.take_message(first, &mut open),
                 None if until == check_at || open.calls.is_empty() => {
-                    self.check_silent(&mut open, checked.is_none());
-                    checked = Some(Instant::now());
+                    self.check_silent(&mut open, checked_at.is_none());
+                    checked_at = Some(Instant::now());
                 }
                 None => self.split_off_ready(),
             }
         }
     }
 
-    /// Only calls about one key may wait at the replica.
+    /// A replica lets a request wait for its turn only in [`Calls`] about one key. So other calls count as about two at least.
     fn new_calls(&self, terms: CallOptions) -> Calls<(usize, ReplicaIndex)> {
         let may_wait = self.may_wait() && !self.writes[0].is_on_arrival;
         let keys = if may_wait { 1 } else { self.writes.len().max(2) };
@@ -191,7 +193,7 @@ impl WriteBundle<ReadingRound> {
         for (reading, turn) in self.writes.iter_mut().filter(|it| is_due(it)).zip(taken) {
             match turn {
                 Some(turn) => reading.hold_own_turn(turn),
-                None => reading.leave(ExitReason::MustWait),
+                None => reading.leave(ExitReason::Alone),
             }
         }
         false
@@ -250,7 +252,7 @@ impl WriteBundle<ReadingRound> {
                 Some(reason) => Err(reason),
                 None if is_enough(&driver, leader, &core) => Ok(FinishedRead::from(core)),
                 None if may_wait => Box::pin(read_alone(&driver, leader, core)).await,
-                None => Err(ExitReason::MustWait),
+                None => Err(ExitReason::Alone),
             };
             let skips_receipts = shares_read(&driver)
                 || (is_on_arrival && driver.has(PlantedBug::OnlyOwnReceiptsChecked));
@@ -334,7 +336,7 @@ impl ReadingRound {
                 let reason = leave_to_first_replica(driver, self.round.leader_mut());
                 return self.leave(reason);
             }
-            PreReadCommand::LeaveBusyKey => return self.leave(ExitReason::MustWait),
+            PreReadCommand::LeaveBusyKey => return self.leave(ExitReason::Alone),
             PreReadCommand::Refuse => return self.leave(leader.unminted_timeout().into()),
         };
         let peer = leader.set.peer(replica);
@@ -407,7 +409,7 @@ impl ReadingRound {
             }
             Some(Err(NoTurn::TimedOut)) => self.core.settle_own_turn(false),
             Some(Err(NoTurn::Excess)) => self.leave(self.pending().unminted_timeout().into()),
-            None => self.leave(ExitReason::MustWait),
+            None => self.leave(ExitReason::Alone),
         }
     }
 

@@ -32,8 +32,8 @@ const LONGEST_PROBE: Duration = Duration::from_secs(1);
 pub(super) enum Probed {
     /// The minter has stopped being live before it responded.
     Silent,
-    /// The writes go to the minter, each with its entry here. Empty if no heads were read.
-    Chosen(Vec<Option<ProbedHeads>>),
+    /// The writes go to the minter, also without a response to the probe. Holds the heads for each write, or none at all.
+    Kept(Vec<Option<ProbedHeads>>),
 }
 
 /// The purpose of a call.
@@ -53,17 +53,17 @@ pub(super) async fn run(bundle: &WriteBundle<RemoteWrite>) -> Probed {
     let if_in_doubt = || writes.first().filter(|_| is_aside || minter.latency.is_overdue());
     let probing = writes.iter().find(|it| it.pending().belongs_to_first_replica());
     let Some(pending) = probing.or_else(if_in_doubt).map(Step::pending) else {
-        return Probed::Chosen(Vec::new());
+        return Probed::Kept(Vec::new());
     };
     if minter.latency.has_responded_within(JUST_NOW) {
-        return Probed::Chosen(Vec::new());
+        return Probed::Kept(Vec::new());
     }
     let is_live = || driver.coordinator.peers.is_live(minter);
     let is_patient = is_aside && writes.iter().any(|it| it.pending().needs_healthy_minter());
     if !is_live() && !is_patient {
         // The minter has fallen silent since the choice, or it was chosen because no other replica is live.
         let has_spares = writes.iter().all(|write| has_live_spare(driver, write));
-        return if has_spares { Probed::Silent } else { Probed::Chosen(Vec::new()) };
+        return if has_spares { Probed::Silent } else { Probed::Kept(Vec::new()) };
     }
     let path = pending.path().clone();
     let probe = KeyAsk::Read { path, table: pending.set.vnode.table, part: Part::Digest };
@@ -76,6 +76,7 @@ pub(super) async fn run(bundle: &WriteBundle<RemoteWrite>) -> Probed {
     let until = driver.half_time().deadline;
     loop {
         match calls.next_until(until.min(Instant::now() + CHECK_EVERY)).await {
+            // A failed probe ends the wait too. The write's own response then tells whether it was begun.
             Some((ProbeCall::Minter, _)) => break,
             Some((call, answer)) => take_heads(&mut heads, call, answer),
             None => {
@@ -97,7 +98,7 @@ pub(super) async fn run(bundle: &WriteBundle<RemoteWrite>) -> Probed {
     if begun.elapsed() > LONGEST_PROBE {
         heads.clear();
     }
-    Probed::Chosen(
+    Probed::Kept(
         writes.iter().zip(&heads).map(|(it, heads)| to_send(it.pending(), heads)).collect(),
     )
 }

@@ -1,6 +1,6 @@
 //! The queue of each key: writes that arrive while one is under way wait here, and form the next round.
 //!
-//! The queue only gathers writes; turns and the key's lock are what order them. So it is safe for a round that has
+//! The queue only gathers writes, and keeps no order. So it is safe for a round that has
 //! waited too long to run concurrently with the previous one.
 
 use std::collections::hash_map::Entry;

@@ -160,7 +160,9 @@ impl WriteBundle<MintedRound> {
             // Sends under way go on, but their results no longer count.
             drop(sends);
             let layout = self.driver.coordinator.layout.get();
-            let writes = self.writes.iter_mut().map(|round| &mut *round.last.pending);
+            let versions =
+                self.writes.iter_mut().flat_map(|it| it.earlier.iter_mut().chain([&mut it.last]));
+            let writes = versions.map(|version| &mut *version.pending);
             self.driver.move_to(layout.expect("a node that has moved on has a layout"), writes);
             is_first = false;
         };

@@ -38,8 +38,8 @@ const MAX_BODY_BYTES: usize = SMALL_BYTES / 2;
 /// only after its last edit.
 const MAX_PARSING_BYTES: usize = 8 << 20;
 
-/// A write that has dropped out of this many rounds continues alone, so that other writes can't starve it.
-const MAX_LEFT_ROUNDS: u8 = 2;
+/// A write that has spent this many rounds continues alone, so that other writes can't starve it.
+const MAX_SPENT_ROUNDS: u8 = 2;
 
 /// The timeout of a request to end a turn. If the request is lost, the turn expires a little later anyway.
 const END_TIMEOUT: Duration = Duration::from_millis(500);
@@ -172,7 +172,7 @@ impl PendingWrite {
         let is_plain_edit = self.write.kind == WriteKind::Edit && self.replaces_current();
         // Conditional writes don't join: their error could expose an earlier write of the round that is not durable
         // yet.
-        self.past.left_rounds < MAX_LEFT_ROUNDS
+        self.past.spent_rounds < MAX_SPENT_ROUNDS
             && !self.is_large()
             && !self.has_demand()
             && self.write.mutation.conditions.is_empty()
