@@ -32,7 +32,7 @@ pub use self::levels::{LEVELS_PLAYED_FOR, Levels, Situation};
 pub use self::operators::{Action, PlannedAction};
 pub use self::workload::{Call, ClientPlan, FREE_KEYS, KeyKind, KeyPlan, Step, With};
 pub use self::workloads::{
-    EDITED_KEYS, EDITORS_FROM, FINDERS_FROM, SESSIONS_FROM, UNDOS_FROM, Workload,
+    EDITED_KEYS, EDITORS_FROM, FINDERS_FROM, SESSIONS_FROM, UNDOS_FROM, Workload, has_touches,
 };
 use starling_protocol::causality::REMEMBERED_MS;
 use starling_storage::Durability;

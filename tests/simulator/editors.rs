@@ -2,7 +2,7 @@
 //! yields to clients.
 
 use starling_node::PlantedBug;
-use starling_sim::scenario::{EDITORS_FROM, Scenario, UNDOS_FROM};
+use starling_sim::scenario::{EDITORS_FROM, Scenario, UNDOS_FROM, has_touches};
 use starling_sim::{Options, run};
 
 #[test]
@@ -39,8 +39,12 @@ fn an_undo_that_does_not_yield_is_found_in_documents_and_with_lww() {
 
 #[test]
 fn a_touch_that_undoes_a_concurrent_write_is_found() {
-    let options = Options { bug: Some(PlantedBug::TouchRanksAsNew), ..Options::default() };
-    let mut violations = (UNDOS_FROM..UNDOS_FROM + 60)
-        .flat_map(|seed| run(Scenario::from_seed(seed), &options).violations);
-    assert!(violations.any(|it| it.property.starts_with("P22")));
+    let breaks_p22 = |seed, bug| {
+        let violations =
+            run(Scenario::from_seed(seed), &Options { bug, ..Options::default() }).violations;
+        violations.iter().any(|it| it.property.starts_with("P22"))
+    };
+    let mut seeds = (UNDOS_FROM..UNDOS_FROM + 120).filter(|seed| has_touches(*seed));
+    let found = seeds.find(|seed| breaks_p22(*seed, Some(PlantedBug::TouchRanksAsNew)));
+    assert!(!breaks_p22(found.unwrap(), None));
 }

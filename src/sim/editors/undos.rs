@@ -12,6 +12,7 @@ use super::conditions::json_content;
 use super::{Delivery, Shared, ms};
 use crate::properties::p17_merged_documents::WriteEnd;
 use crate::properties::p22_clients_win::{ClientWrite, Rival};
+use crate::scenario::has_touches;
 use starling_node::operation::{Condition, Seen, Write, WriteKind};
 use starling_protocol::causality::{Content, Context};
 use starling_types::Level;
@@ -80,7 +81,7 @@ impl Shared {
         };
         let mut write = self.write_of(raced.key, WriteKind::Yielding, earlier, random);
         let has_lww_value = !raced.key.is_multiple_of(2) && raced.context.is_some();
-        if has_lww_value && random.random() {
+        if has_lww_value && has_touches(self.world.scenario.seed) {
             write.kind = WriteKind::Touch;
         } else {
             write.mutation.conditions.push(raced.unchanged.clone());

@@ -40,6 +40,12 @@ pub enum Workload {
     Undos,
 }
 
+/// Whether a seed of undos also has touches. Its clocks are exact then, because with `lww` they rank a write against a
+/// concurrent touch.
+pub const fn has_touches(seed: u64) -> bool {
+    !seed.is_multiple_of(2)
+}
+
 /// Sets the workload, if the seed is in one of these ranges. Also removes the faults that a `quorum` write need not
 /// survive.
 pub(super) fn turn_some(scenario: &mut Scenario) {
@@ -67,6 +73,10 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
             let raced =
                 |number| KeyPlan { bucket: [RESIZED_BUCKET, "lww"][number % 2], ..key(number) };
             scenario.keys = (0..RACED_KEYS).map(raced).collect();
+            if has_touches(scenario.seed) {
+                scenario.clocks.fill((0, 0));
+                scenario.faults.retain(|it| !matches!(it.fault, Fault::ClockJump { .. }));
+            }
             Workload::Undos
         }
     };
