@@ -59,6 +59,8 @@ struct Shared {
     avoided: AtomicU64,
     /// One bit for each node that may fail.
     may_fail: AtomicU64,
+    /// How often the time for failures has ended. A node may have been restarted in it.
+    recoveries: AtomicU64,
     stop: AtomicBool,
     is_hurried: AtomicBool,
     done: AtomicU64,
@@ -73,6 +75,7 @@ impl Load {
             nodes: cluster.http_all(),
             avoided: AtomicU64::new(0),
             may_fail: AtomicU64::new(0),
+            recoveries: AtomicU64::new(0),
             stop: AtomicBool::new(false),
             is_hurried: AtomicBool::new(false),
             done: AtomicU64::new(0),
@@ -95,6 +98,7 @@ impl Load {
 
     /// From now on all nodes are asked, and none may fail.
     pub(crate) fn avoid_none(&self) {
+        self.shared.recoveries.fetch_add(1, Ordering::SeqCst);
         self.shared.may_fail.store(0, Ordering::SeqCst);
         self.shared.avoided.store(0, Ordering::SeqCst);
     }
@@ -138,6 +142,8 @@ impl Drop for Load {
 struct Worker {
     shared: Arc<Shared>,
     clients: Vec<Client>,
+    /// The value of `Shared::recoveries` when the connections were last dropped.
+    recoveries: u64,
     /// The round-robin index of the nodes.
     turn: usize,
     written: Written,
@@ -150,6 +156,7 @@ impl Worker {
         Self {
             shared: Arc::clone(shared),
             clients: shared.nodes.iter().map(client).collect(),
+            recoveries: 0,
             turn: number,
             written: Written { target, acknowledged: 0, sent: 0, given_up: Vec::new() },
         }
@@ -192,13 +199,18 @@ impl Worker {
     /// Sends a request to the next node. Returns `None` on failure, and records the failure unless it is tolerated.
     async fn ask(&mut self, request: &Request, allowed: &[u16]) -> Option<Answer> {
         let node = self.next_node();
+        let was_tolerated = is_set(&self.shared.may_fail, node);
+        let recoveries = self.shared.recoveries.load(Ordering::SeqCst);
+        if std::mem::replace(&mut self.recoveries, recoveries) != recoveries {
+            self.clients.iter_mut().for_each(Client::disconnect);
+        }
         let answer = self.clients[node].send(request).await;
         match answer {
             Ok(answer) if allowed.contains(&answer.status) => {
                 self.shared.done.fetch_add(1, Ordering::SeqCst);
                 Some(answer)
             }
-            _ if is_set(&self.shared.may_fail, node) => {
+            _ if was_tolerated || is_set(&self.shared.may_fail, node) => {
                 // Pause to avoid a busy loop, because connections to a dead node fail instantly.
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 None
@@ -220,8 +232,6 @@ impl Worker {
             if !is_set(&self.shared.avoided, self.turn) {
                 return self.turn;
             }
-            // Drop the connection to an avoided node, because the node may be restarted before it is used again.
-            self.clients[self.turn].disconnect();
         }
     }
 
