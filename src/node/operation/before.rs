@@ -21,7 +21,7 @@ pub(super) enum Wanted {
 /// Adds the condition that `If-Unmodified-Since` stands for, with the date in seconds since 1970.
 ///
 /// # Errors
-/// Those of a read.
+/// The read has failed.
 pub async fn require_unmodified(
     service: &dyn Service,
     write: &mut Write,
